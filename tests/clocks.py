@@ -32,7 +32,7 @@ class SetClock:
 
 
 class LoopSetClock(LoopClock):
-    """Goes with the event loop; its wall clock stands still."""
+    """A clock that follows the event loop, with a fixed wall-clock time."""
 
     may_delete = True
 

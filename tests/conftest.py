@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-# How long an example takes says how busy the machine is.
+# No deadlines: the duration of an example only shows how busy the machine is.
 settings.register_profile("busy", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy")
 
@@ -32,14 +32,14 @@ def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Two runs that share their work."""
+    """Add the options that let a second run skip the tests that passed in the first."""
     group = parser.getgroup("ottla's own tests")
     group.addoption("--write-passed", type=Path, help="write the names of the tests that pass")
     group.addoption("--skip-passed", type=Path, help="leave out the tests that this file names")
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Only the process that gets the results of all workers writes them."""
+    """Only the main process writes the passed tests, because it gets the results of all workers."""
     if (file := config.getoption("write_passed")) and not hasattr(config, "workerinput"):
         config.pluginmanager.register(_Passed(file))
 
@@ -72,7 +72,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """A test that passed with fewer histories inside (`sampled`) runs again with all of them."""
+    """Deselect the tests that have passed. A `sampled` test ran only some of its histories, so it runs again."""
     if file := config.getoption("skip_passed"):
         passed = set(file.read_text(encoding="utf-8").splitlines())
         done = [each for each in items if each.nodeid in passed and each.get_closest_marker("sampled") is None]

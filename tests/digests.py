@@ -1,8 +1,7 @@
-"""Do two versions of the code do the same? `python -m tests.digests [COUNT]` in both, and compare.
+"""Checks that two versions of the code behave alike: run `python -m tests.digests [COUNT]` in both, and compare.
 
-Each line is the digest of what happened in so many histories: every message of the quorums, every outcome of groups,
-everything that went over the network between whole brokers. A change that only moves code or renames a
-class changes none of them.
+Each line is the digest of COUNT simulated histories: of all quorum messages, of the outcomes of groups, or of all
+network traffic between whole brokers. A change that only moves code or renames a class changes no digest.
 """
 
 import hashlib
@@ -21,11 +20,11 @@ from tests.simulation.scenario import run_scenario
 
 COUNT = 100
 ENCODER = msgspec.msgpack.Encoder(order="deterministic")
-"""Writes the values of a message's fields. No name of a class is among them: renaming one changes no digest."""
+"""Encodes only the values of a message's fields, so renaming a class changes no digest."""
 
 
 def quorum(seed: int) -> bytes:
-    """Every message of five voters and a spare."""
+    """Return all messages of a simulation with five voters and a spare."""
     simulation = Simulation(seed, voters=5, spares=1, trace=True)
     simulation.play(random_acts(random.Random(seed), 300, 6))
     simulation.converge()
@@ -33,7 +32,7 @@ def quorum(seed: int) -> bytes:
 
 
 def group(seed: int) -> bytes:
-    """How often what happened."""
+    """Return the event counts of a group simulation."""
     return ENCODER.encode(groups(seed, breaks=bool(seed % 2)))
 
 
@@ -46,7 +45,7 @@ HISTORIES: tuple[Callable[[int], bytes], ...] = (quorum, group, brokers)
 
 
 def digest(history: Callable[[int], bytes], count: int) -> str:
-    """Of the histories with the seeds below `count`."""
+    """Return the digest of the histories with the seeds below `count`."""
     found = hashlib.sha256()
     for seed in range(count):
         found.update(history(seed))

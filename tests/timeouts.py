@@ -3,9 +3,9 @@
 import os
 
 LIMIT_S = float(os.environ.get("OTTLA_TEST_LIMIT_S", "150"))
-"""Enough where eight times as many programs want to run as there are cores; only what is broken takes so long.
+"""Long enough even with eight runnable processes per core, so only a bug reaches this limit.
 
-A test that says how soon something happens does not measure against it, but in virtual time, as a ratio, or from below.
+Do not use it to test how soon something happens. Use virtual time, a ratio, or a lower bound instead.
 """
 
 LONG_LEASE = {"broker.session.timeout.ms": "10000"}

@@ -21,19 +21,19 @@ def _listed() -> list[Path]:
 
 
 def tracked() -> list[Path]:
-    """Every file once: not through the links that lead to packages."""
+    """Return every file once, without following the symlinks to packages."""
     return [path for path in _listed() if path.is_file()]
 
 
 def written_python() -> list[Path]:
-    """The modules that people write."""
+    """Return the Python modules that are not generated."""
     return [
         path for path in tracked() if path.suffix == ".py" and not GENERATED.search(path.relative_to(ROOT).as_posix())
     ]
 
 
 def copy_tracked(target: Path) -> None:
-    """A copy for who does something to it."""
+    """Copy the tracked files to `target`, for callers that modify or build the tree."""
     for path in _listed():
         there = target / path.relative_to(ROOT)
         there.parent.mkdir(parents=True, exist_ok=True)

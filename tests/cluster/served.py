@@ -9,7 +9,7 @@ from ottla.cluster.services.served_partitions import ServedPartitions
 
 
 class Served(ServedPartitions):
-    """Finds what a test has, and keeps what is to be made durable in `flushed`."""
+    """Looks up the test's partitions, and records flush requests in `flushed`."""
 
     def __init__(self, found: Callable[[str, int], Partition]) -> None:
         self._found = found

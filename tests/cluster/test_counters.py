@@ -13,7 +13,7 @@ def test_nonexistent_topics_create_no_counters() -> None:
 
 
 def test_the_sum_over_all_topics_never_goes_back() -> None:
-    """Else Prometheus takes the deletion of a topic for a restart, and the rate jumps."""
+    """Otherwise Prometheus treats the deletion of a topic as a counter reset, and the rate jumps."""
     traffic = TrafficCounters()
     traffic.served("old").bytes_in += 7
     traffic.served("new").bytes_in += 1

@@ -125,7 +125,7 @@ def create_colliding(target: Target) -> Any:
 
 
 def delete(target: Target) -> Any:
-    """Topics that are there, that are not, by id, twice."""
+    """Delete existing and unknown topics, by name and by id, and the same topic twice."""
     topic = target.topic()
 
     def ask(*topics: DeleteTopicState) -> Any:

@@ -1,4 +1,4 @@
-"""Members with the classic protocol and with that of KIP-848 in one group."""
+"""Groups that have both classic and KIP-848 members."""
 
 from collections.abc import Callable
 from typing import Any
@@ -39,7 +39,7 @@ class Mixed:
         return self.group.join(member, metadata=self.subscription(*owned), **options)
 
     def joined(self, member: str = "", *owned: int, **options: Any) -> Any:
-        """[error, generation, protocol, leader, how many members it hears of]."""
+        """[error, generation, protocol, whether it is the leader, number of members in the response]."""
         found = self.join(member, *owned, **options)
         return [
             code(found.error_code),
@@ -61,14 +61,14 @@ class Mixed:
         return [code(found.error_code), len([one for each in got for one in each.partitions])]
 
     def settled(self, **options: Any) -> tuple[str, int]:
-        """A classic member that reads everything: its id and generation."""
+        """Add a classic member that owns all partitions. Returns its id and generation."""
         joined = self.join(self.join(**options).member_id, **options)
         protocol = options.get("protocols", ("range",))[0]
         assert self.sync(joined.member_id, joined.generation_id, 0, 1, protocol=protocol)[1] == 2
         return joined.member_id, joined.generation_id
 
     def beat(self, epoch: int, *owned: int, member: str = NEW, **fields: Any) -> Any:
-        """A heartbeat of KIP-848 that names what it has: [error, epoch, how many partitions]."""
+        """Send a KIP-848 heartbeat with the owned partitions. Returns [error, epoch, number of partitions]."""
         there = (TopicPartitions(topic_id=self.topic_id, partitions=owned),) if owned else ()
         full = epoch >= 0
         request = ConsumerGroupHeartbeatRequest(
@@ -87,7 +87,7 @@ class Mixed:
         return [code(found.error_code), found.member_epoch, assigned]
 
     def kind(self) -> Any:
-        """[state, type] as ListGroups has them."""
+        """[state, type] as ListGroups reports them."""
         found = self.target.call(ListGroupsRequest(), 5, self.group.node)
         return [[each.group_state, each.group_type] for each in found.groups if each.group_id == self.group.name]
 
@@ -113,7 +113,7 @@ class Mixed:
 
 
 def upgrade(target: Target) -> Any:
-    """An eager classic member, and a new one beside it."""
+    """A KIP-848 member joins a group that has an eager classic member."""
     mixed = Mixed(target)
     old, generation = mixed.settled()
     answers = [
@@ -140,7 +140,7 @@ def upgrade(target: Target) -> Any:
 
 
 def cooperative(target: Target) -> Any:
-    """It lets go before the other gets it."""
+    """The classic member revokes a partition before the KIP-848 member gets it."""
     mixed = Mixed(target)
     names = {"protocols": ("cooperative-sticky",)}
     protocol = "cooperative-sticky"
@@ -153,7 +153,7 @@ def cooperative(target: Target) -> Any:
         mixed.beat(generation + 1),
         mixed.group.commit(mixed.topic, generation=generation, member=old),
     ]
-    # Which of the two it keeps is the assignor's.
+    # The assignor decides which of the two partitions the classic member keeps.
     keeps = 0
     again = mixed.join(old, keeps, **names)
     if again.generation_id == generation:
@@ -170,7 +170,7 @@ def cooperative(target: Target) -> Any:
 
 
 def downgrade(target: Target) -> Any:
-    """The last new member leaves."""
+    """The last KIP-848 member leaves."""
     mixed = Mixed(target)
     old, generation = mixed.settled()
     mixed.beat(0)
@@ -192,7 +192,7 @@ def downgrade(target: Target) -> Any:
 
 
 def joins_new_members(target: Target) -> Any:
-    """A classic member comes second. When a group of the new protocol alone begins at which epoch is not compared."""
+    """A classic member joins a KIP-848 group. The epoch at which that group starts is not compared."""
     mixed = Mixed(target)
     answers = [mixed.beat(0)[0]]
     required = mixed.join()
@@ -237,7 +237,7 @@ def refusals(target: Target) -> Any:
 
 
 def stranger_ids(target: Target) -> Any:
-    """An id that is not known joins, with and without anything that it says it has; and the id of a new member."""
+    """Classic joins with an unknown id, with and without owned partitions, and with the id of a KIP-848 member."""
     mixed = Mixed(target)
     mixed.beat(0)
     return [mixed.joined("somebody")[:3], mixed.joined("somebody else", 0)[0], code(mixed.join(NEW).error_code)]
@@ -308,7 +308,7 @@ def not_upgraded(target: Target) -> Any:
 
 
 def empty_groups(target: Target) -> Any:
-    """Without members a group becomes whatever comes."""
+    """An empty group takes the protocol of the next member that joins."""
     mixed = Mixed(target)
     old, _ = mixed.settled()
     mixed.group.leave(old)

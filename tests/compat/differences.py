@@ -8,7 +8,7 @@ UNKNOWN = "UNKNOWN_TOPIC_OR_PARTITION"
 
 
 def _changed(scenario: str, *changes: tuple[int, Any]) -> Any:
-    """Kafka's answer with other elements at some places."""
+    """Return Kafka's recorded answer with the elements at some indexes replaced."""
     answer = recorded()[scenario]
     for place, element in changes:
         answer[place] = element

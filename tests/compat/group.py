@@ -16,12 +16,12 @@ from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequ
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
 from tests.compat.target import Target, closed_or, code
 
-# A subscription of the consumer protocol, version 0, to a topic that is nobody's.
+# A subscription of the consumer protocol, version 0, to a topic that does not exist.
 SUBSCRIPTION = b"\0\0\0\0\0\1\0\1x\xff\xff\xff\xff"
 
 
 class Group:
-    """A new group, asked where it is coordinated."""
+    """A new group. Its requests go to its coordinator."""
 
     def __init__(self, target: Target, name: str | None = None) -> None:
         self.target = target
@@ -62,7 +62,7 @@ class Group:
         return code(self.target.call(request, 4, self.node).error_code)
 
     def settled(self, instance: str | None = None) -> tuple[str, int]:
-        """One member that reads everything: its id and the generation."""
+        """Add one member that gets the whole assignment. Returns its id and the generation."""
         joined = self.join(instance=instance)
         if instance is None:
             joined = self.join(joined.member_id)
@@ -140,8 +140,8 @@ class Group:
 
 
 def _nobodys(target: Target) -> tuple[str, int]:
-    """A broker that would not coordinate the group without a name: that belongs to partition 0, whose leader differs
-    from run to run.
+    """Return a broker that would not coordinate the group with the empty name. That group maps to partition 0 of
+    `__consumer_offsets`, whose leader differs from run to run.
     """
     target.coordinator("x")
     leads = target.leader("__consumer_offsets", 0)

@@ -19,7 +19,7 @@ SCENARIOS: dict[str, Callable[[Target], Any]] = {}
 
 
 def joining(target: Target) -> Any:
-    """[error, generation, protocol, whether it leads, how many members it hears of]."""
+    """[error, generation, protocol, whether it is the leader, number of members in the response]."""
     group = Group(target)
     first = group.join()
     second = group.join(first.member_id)
@@ -112,7 +112,7 @@ def heartbeats(target: Target) -> Any:
 
 
 def static_members(target: Target) -> Any:
-    """A process takes another one's place."""
+    """A new process replaces a static member."""
     group = Group(target)
     old, generation = group.settled("i")
     new = group.join(instance="i")
@@ -244,7 +244,7 @@ def descriptions(target: Target) -> Any:
 
 
 def lists(target: Target) -> Any:
-    """Of our group: state and type, with filters that fit and that do not."""
+    """List the group's state and type, with filters that match and filters that do not."""
     group = Group(target)
     group.settled()
 
@@ -303,7 +303,7 @@ def offset_deletions(target: Target) -> Any:
 
 
 def wrong_coordinator(target: Target) -> Any:
-    """Everything, asked of a broker that does not coordinate the group."""
+    """Send each group request to a broker that does not coordinate the group."""
     group, topic = Group(target), target.topic()
     member, generation = group.settled()
     here = group.node

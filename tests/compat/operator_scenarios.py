@@ -99,7 +99,7 @@ def log_dirs(target: Target) -> Any:
 
 
 def follower_reads(target: Target) -> Any:
-    """A follower serves a consumer that can be sent there (KIP-392): from version 11 on."""
+    """From Fetch version 11 on, a follower serves consumers (KIP-392)."""
     topic = with_records(target)
     node = target.follower(topic)
     served: dict[str, Any] = {"node": node, "version": 11, "max_wait_ms": 2000}
@@ -156,7 +156,7 @@ def shown(target: Target, kind: int, name: str, *keys: str) -> Any:
 
 
 def listed(target: Target, kind: int, name: str) -> Any:
-    """Whether a resource is on the list, asked for all and for its kind."""
+    """Whether a resource is listed: without a filter, with a filter for its type, and with one for topics."""
     answers = []
     for kinds in ((), (kind,), (TOPIC,)):
         found = target.call(ListConfigResourcesRequest(resource_types=kinds), 1)
@@ -233,7 +233,7 @@ def client_metrics(target: Target) -> Any:
 
 
 def dynamic_broker_settings(target: Target) -> Any:
-    """Those that people's scripts set."""
+    """Set and delete the broker settings that operators' scripts commonly change."""
     return [
         [key, alter(target, BROKER, "", (key, SET, value)), alter(target, BROKER, "", (key, DELETE, None))]
         for key, value in (
@@ -247,7 +247,7 @@ def dynamic_broker_settings(target: Target) -> Any:
 
 
 def resource_kinds(target: Target) -> Any:
-    """Which kinds may be asked for: 99 is none, the first version knew client metrics only."""
+    """Filter by resource type. Type 99 does not exist, and version 0 lists only client metrics."""
     answers = []
     for version, kinds in ((0, ()), (1, (BROKER,)), (1, (99,)), (1, (BROKER, 99)), (1, (GROUP,))):
         found = target.call(ListConfigResourcesRequest(resource_types=kinds), version)
@@ -271,7 +271,7 @@ def quota(target: Target, entity: dict[str, str | None], *ops: tuple[str, float 
 
 
 def quotas(target: Target, *components: tuple[str, int, str | None], strict: bool = False, mark: str = "") -> Any:
-    """[error, [entity, values]] of those whose names have the mark."""
+    """[error, [entity, values], whether the list is null], for the entities whose names contain `mark`."""
     request = DescribeClientQuotasRequest(
         components=tuple(ComponentData(entity_type=kind, match_type=how, match=name) for kind, how, name in components),
         strict=strict,

@@ -37,7 +37,7 @@ SCENARIOS: Mapping[str, Callable[[Target], Any]] = {
 
 
 def ask(bootstrap: str, names: Iterable[str] = SCENARIOS) -> dict[str, Any]:
-    """Scenario -> what it answers. One that ends with an error says so."""
+    """Run scenarios and return their answers by name. If one raises, its answer is the error's text."""
     answers: dict[str, Any] = {}
     target = Target(bootstrap, format(time.time_ns(), "x"))
     try:

@@ -24,7 +24,7 @@ def batch(*values: bytes, **identity: Any) -> bytes:
 
 
 def edited(data: bytes, at: int, form: str, value: int) -> bytes:
-    """A batch with another field, and the CRC that belongs to it."""
+    """Return the batch with one field changed and the CRC recomputed."""
     changed = bytearray(data)
     struct.pack_into(form, changed, at, value)
     struct.pack_into(">I", changed, 17, crc32c(bytes(changed[21:])))
@@ -165,7 +165,7 @@ def sequences(target: Target) -> Any:
 
 
 def old_duplicates(target: Target) -> Any:
-    """Of the last five batches the answer is known still; of older ones it is not."""
+    """The broker recognizes duplicates of the last five batches, but not of older ones."""
     topic, me = target.topic(), producer_id(target)
     data = [batch(producer_id=me, producer_epoch=0, base_sequence=each) for each in range(7)]
     for each in data:

@@ -102,7 +102,7 @@ def fetch_from_follower(target: Target) -> Any:
 
 
 def fetch_session(target: Target) -> Any:
-    """Made, used, used with a wrong epoch, closed."""
+    """Create a fetch session, use it, use it with a wrong epoch, and close it."""
     topic = with_records(target)
     node, topic_id = target.leader(topic), target.topic_id(topic)
     partition = FetchPartition(partition=0, fetch_offset=0, partition_max_bytes=1 << 20)
@@ -144,7 +144,7 @@ SCENARIOS |= {
 
 
 def offsets(target: Target, topic: str, timestamp: int, **options: Any) -> Any:
-    """[error, offset, timestamp, whether an epoch]."""
+    """[error, offset, timestamp, leader epoch]."""
     node = options.pop("node", None) or target.leader(topic)
     version = options.pop("version", 8)
     partition = ListOffsetsPartition(
@@ -251,7 +251,7 @@ def partitions(target: Target) -> Any:
 
 
 def raw(target: Target, key: int, version: int, body: bytes = b"") -> Any:
-    """A request of a version, or a kind, that nobody knows: the first bytes of what comes back."""
+    """Send a request with an unknown version or API key. Returns the first fields of the response."""
     data = HEAD.pack(key, version, 7, len(CLIENT)) + CLIENT + body
     return closed_or(lambda: struct.unpack_from(">ih", target.exchange(data)))
 

@@ -29,11 +29,11 @@ MOVING = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS, Err
 
 
 class ClosedError(Exception):
-    """The other side hung up."""
+    """The broker closed the connection."""
 
 
 class Target:
-    """Names of topics and groups are used once: `topic`, `name` make them."""
+    """A client of the cluster under test. `topic` and `name` never return the same name twice."""
 
     def __init__(self, bootstrap: str, run: str) -> None:
         self.bootstrap = bootstrap
@@ -42,17 +42,17 @@ class Target:
         self._connections: dict[tuple[str, int], socket.socket] = {}
 
     def close(self) -> None:
-        """Hang up."""
+        """Close all connections."""
         for connection in self._connections.values():
             connection.close()
         self._connections.clear()
 
     def name(self) -> str:
-        """Something that has not been there before."""
+        """Return a name that has not been used before."""
         return f"oracle-{self._run}-{next(self._numbers)}"
 
     def exchange(self, data: bytes, address: tuple[str, int] | None = None) -> bytes:
-        """Bytes there, one answer back, both without their length. Raises ClosedError."""
+        """Send one frame and return the response, both without the length prefix. Raises ClosedError."""
         where = address or self._first()
         connection = self._connections.get(where)
         if connection is None:
@@ -71,7 +71,7 @@ class Target:
         return host, int(port)
 
     def call(self, request: Request, version: int, node: tuple[str, int] | None = None) -> Any:
-        """A request and its answer. Raises ClosedError."""
+        """Send a request and return its response. Raises ClosedError."""
         flexible = version >= request.FLEXIBLE
         head = HEAD.pack(request.API_KEY, version, 7, len(CLIENT)) + CLIENT
         body = encode(request, version, flexible)
@@ -81,7 +81,7 @@ class Target:
         return decode(response, version, version >= response.FLEXIBLE, memoryview(answer)[skip:])
 
     def metadata(self, topic: str | None = None) -> MetadataResponse:
-        """All brokers, and one topic."""
+        """Return the metadata of all brokers and of at most one topic."""
         topics = () if topic is None else (MetadataRequestTopic(name=topic),)
         request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
         response = self.call(request, 12)
@@ -95,7 +95,7 @@ class Target:
         return response.topics
 
     def topic(self, **configs: str) -> str:
-        """A new topic with PARTITIONS partitions on all nodes, once it has leaders everywhere."""
+        """Create a topic with PARTITIONS partitions on all nodes, and wait until every broker knows their leaders."""
         name = self.name()
         wanted = CreatableTopic(
             name=name,
@@ -112,7 +112,7 @@ class Target:
         return name
 
     def _is_served(self, topic: str, partition: int) -> bool:
-        """A leader that is named may not know it yet."""
+        """Whether the leader serves the partition. The metadata may name a leader that does not know its role yet."""
         wanted = ListOffsetsPartition(partition_index=partition, timestamp=-1)
         request = ListOffsetsRequest(replica_id=-1, topics=(ListOffsetsTopic(name=topic, partitions=(wanted,)),))
         found = self.call(request, 8, self.leader(topic, partition))
@@ -133,7 +133,7 @@ class Target:
         return found
 
     def controller(self) -> tuple[str, int]:
-        """A broker that passes on what changes the cluster."""
+        """Return a broker for admin requests. It forwards them to the controller."""
         return self._first()
 
     def leader(self, topic: str, partition: int = 0) -> tuple[str, int]:
@@ -143,12 +143,12 @@ class Target:
         return next((each.host, each.port) for each in found.brokers if each.node_id == leads)
 
     def follower(self, topic: str) -> tuple[str, int]:
-        """Somebody who does not lead partition 0."""
+        """Return a broker that does not lead partition 0."""
         leads = self.leader(topic)
         return next((each.host, each.port) for each in self.metadata().brokers if (each.host, each.port) != leads)
 
     def coordinator(self, group: str) -> tuple[str, int]:
-        """Return the node that coordinates a group, once somebody does."""
+        """Wait until the group has a coordinator, and return it."""
         found: list[tuple[str, int]] = []
 
         def known() -> bool:
@@ -166,7 +166,7 @@ class Target:
 
     @staticmethod
     def until(condition: Callable[[], bool]) -> None:
-        """Wait for it. Raises AssertionError."""
+        """Wait for a condition. Raises AssertionError on a timeout."""
         deadline_s = time.monotonic() + LIMIT_S
         while not condition():
             assert time.monotonic() < deadline_s, "it did not come about"

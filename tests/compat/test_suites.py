@@ -59,14 +59,14 @@ def bootstrap(tmp_path: Path) -> Iterator[str]:
 
 
 class Exceptions(NamedTuple):
-    """Patterns of tests: those that fail, and those that may."""
+    """Patterns of test names: tests that always fail, and tests that may fail."""
 
     fails: list[str]
     varies: list[str]
 
 
 def exceptions(suite: str) -> Exceptions:
-    """As README.md lists them, each with its reason."""
+    """Return a suite's exceptions from README.md, which gives the reason for each."""
     text = (Path(__file__).parent / "README.md").read_text(encoding="utf-8")
     found = [match for match in EXCEPTION.finditer(text) if match["suite"] == suite]
     varies = [match["test"] for match in found if match["why"].startswith("varies")]

@@ -31,13 +31,13 @@ def _entry(target: Target, kind: int, name: str, key: str) -> Any:
 
 
 def _once(target: Target, kind: int, name: str, key: str, value: str) -> Any:
-    """The entry, once all have heard of a new value."""
+    """Wait until the broker reports the new value, and return the entry."""
     target.until(lambda: [each[0] for each in _entry(target, kind, name, key)[1]] == [value])
     return _entry(target, kind, name, key)
 
 
 def throttled_replicas(target: Target) -> Any:
-    """A list that is set, added to, taken from, wrong in several ways, and unset."""
+    """Set the list, append to it, subtract from it, try invalid values, and delete it."""
     topic = target.topic()
     return [
         _entry(target, TOPIC, topic, REPLICAS),
@@ -56,7 +56,7 @@ def throttled_replicas(target: Target) -> Any:
 
 
 def throttled_rate(target: Target) -> Any:
-    """Of one broker, and of all."""
+    """Set the rate for one broker, and as the default for all brokers."""
     answers: list[Any] = []
     for name in ("1", ""):
         answers += [

@@ -22,7 +22,7 @@ MEMORY_MB = 2048
 
 
 def main() -> None:
-    """Does not return: libFuzzer exits with 0 after COUNT inputs, and otherwise with what it found in `crashes`."""
+    """Does not return: libFuzzer exits with 0 after COUNT inputs, or saves a failing input in `crashes` and exits."""
     name, count, seed = sys.argv[1], int(sys.argv[2]), int(sys.argv[3])
     with tempfile.TemporaryDirectory(prefix="ottla-fuzz-") as corpus:
         for number, data in enumerate(seeds(name, random.Random(seed))):

@@ -52,7 +52,7 @@ from tests.wire.samples import kio_entity, messages, sample
 Target = Callable[[bytes], None]
 FRAME_BYTES = 4096
 SCRATCH = bytearray(512)
-# Answered by hand, not by the table.
+# These requests have their own code paths instead of an entry in the handler table.
 BY_HAND = (ApiKey.PRODUCE, ApiKey.FETCH, ApiKey.API_VERSIONS)
 
 
@@ -72,7 +72,7 @@ class _Read(NamedTuple):
 
 
 def _read(data: bytes) -> _Read | None:
-    """Two bytes say which message."""
+    """Decode a message. The first two bytes select its type and version."""
     if len(data) < 2:
         return None
     kind, version = kinds()[int.from_bytes(data[:2]) % len(kinds())]
@@ -92,10 +92,10 @@ def message(data: bytes) -> None:
 
 
 def oracle(data: bytes) -> None:
-    """As `message`; and where kio can read what came, or what we make of it, it writes the same as we do.
+    """Like `message`, but also compares with kio: if kio can decode the input or our encoding, it must encode like us.
 
-    It reads more than we do: null where Kafka knows no null. And less: only the codes, dates and durations that it
-    knows, and no tagged field that it does not.
+    kio accepts null where Kafka does not allow it. It rejects the error codes, dates, durations and tagged fields that
+    it does not know.
     """
     read = _read(data)
     if read is not None:
@@ -117,7 +117,7 @@ def _rewritten_by_kio(kind: type[Request] | type[Response], version: int, data: 
 
 
 def produce(data: bytes) -> None:
-    """A byte says which version of Produce."""
+    """Decode a Produce request. The first byte selects the version."""
     if data:
         try:
             found = decode_produce(memoryview(data)[1:], 3 + data[0] % 9)
@@ -127,7 +127,7 @@ def produce(data: bytes) -> None:
 
 
 def frames(data: bytes) -> None:
-    """Bytes in portions; every frame comes out whole, and nothing is held that has not come."""
+    """Feed the bytes in chunks. Frames must come out whole, and the assembler may hold at most FRAME_BYTES."""
     assembler = FrameAssembler(SCRATCH, FRAME_BYTES)
     portion, position = 1 + (data[0] if data else 0), 1
     got = b""
@@ -146,7 +146,7 @@ def frames(data: bytes) -> None:
 
 
 def group_record(data: bytes) -> None:
-    """A byte says how long the key is; the rest is the value."""
+    """Decode a group record. The first byte is the length of the key; the value follows the key."""
     if data:
         size = data[0]
         key, value = data[1 : 1 + size], data[1 + size :]
@@ -159,7 +159,7 @@ def group_record(data: bytes) -> None:
 
 
 class _Slot:
-    """Where an answer goes."""
+    """Receives a response."""
 
     def answer(self, pieces: Any) -> None:
         for each in pieces:
@@ -210,12 +210,12 @@ async def _served(dispatcher: ApiDispatcher, client: Client, header: RequestHead
         async with asyncio.timeout(0):
             return await dispatcher.serve(client, header, frame, lambda _: None)
     except TimeoutError:
-        # It waits, as a Fetch that finds nothing does: nobody waits for it here.
+        # The request is waiting, like a Fetch that finds no records. The fuzzer does not wait for it.
         return ()
 
 
 def dispatch(data: bytes) -> None:
-    """A whole request, for a broker that has nothing."""
+    """Dispatch a whole request on an empty broker."""
     dispatcher = _dispatcher()
     frame = memoryview(data)
     try:
@@ -244,7 +244,7 @@ TARGETS: Mapping[str, Target] = {
 
 
 def seeds(name: str, rng: random.Random) -> Iterator[bytes]:
-    """Inputs of a target that are right."""
+    """Yield valid inputs for a target."""
     if name == "group_record":
         for key, value in (
             (OffsetCommitKey(group="g", topic="t", partition=3), OffsetCommitValue(offset=7)),
@@ -271,7 +271,7 @@ def seeds(name: str, rng: random.Random) -> Iterator[bytes]:
 
 
 def mutated(data: bytes, rng: random.Random) -> bytes:
-    """A right input with some of it wrong."""
+    """Return a valid input with a few random corruptions."""
     changed = bytearray(data)
     for _ in range(rng.randrange(1, 5)):
         place = rng.randrange(len(changed) + 1)

@@ -10,7 +10,7 @@ from tests.timeouts import LIMIT_S
 
 INPUTS = 6_000
 HELD_MS = 500
-"""Its own limit is 50, on a machine that has nothing else to do."""
+"""The fuzzer's default of 50 ms needs an idle machine."""
 
 
 @pytest.mark.extended

@@ -17,18 +17,18 @@ LOG_LINES = 60
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """Three nodes that serve."""
+    """Three running nodes, shared by the tests of a file."""
     yield from running(tmp_path_factory.mktemp("cluster"))
 
 
 @pytest.fixture
 def own_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Three nodes that serve, for one test alone."""
+    """Three running nodes for a single test."""
     yield from running(tmp_path / "cluster")
 
 
 def running(folder: Path, settings: Mapping[str, str] | None = None) -> Iterator[LocalCluster]:
-    """Start, hand over, stop; whatever happened, no node has complained."""
+    """Start a cluster, yield it, and stop it. Then check the nodes' logs, even if the test failed."""
     made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()), settings=settings or {})
     try:
         asyncio.run(made.up())
@@ -42,7 +42,7 @@ def running(folder: Path, settings: Mapping[str, str] | None = None) -> Iterator
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """A failure is told with what the nodes said last."""
+    """Add the last lines of each node's log to the report of a failed test."""
     report = yield
     if report.when == "call" and report.failed and isinstance(item, pytest.Function):
         for found in item.funcargs.values():

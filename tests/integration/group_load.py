@@ -26,11 +26,11 @@ COMMIT_EVERY = 20
 # librdkafka's serialized group metadata: a magic word, then the generation.
 GENERATION = struct.Struct("<7xi")
 TOLD_COMMITS = 12
-"""So many of a partition's last commits are told of a broken promise."""
+"""How many of a partition's last commits a failure message shows."""
 
 
 class Commit(NamedTuple):
-    """An acknowledged one. at_s: monotonic; of two members, the acknowledgement seen first may be of the later one."""
+    """An acknowledged commit. at_s: monotonic; the commits of two members may be acknowledged out of order."""
 
     at_s: float
     member: str
@@ -98,11 +98,11 @@ class Account:
             ]
 
     def check(self) -> None:
-        """Raises AssertionError for a broken promise."""
+        """Raise AssertionError if a guarantee was violated."""
         assert not self._failures, self._failures
 
     def check_nothing_skipped(self, ends: dict[int, int]) -> None:
-        """Every record up to the ends was read by somebody."""
+        """Check that some member has read every record up to the end offsets."""
         for partition, end in ends.items():
             missing = set(range(end)) - self.read[partition]
             assert not missing, f"partition {partition}: {sorted(missing)[:10]} were skipped"
@@ -127,7 +127,7 @@ class Member(threading.Thread):
         raise NotImplementedError
 
     def stop(self) -> None:
-        """Raises what ended it."""
+        """Stop the thread, and raise its error if it failed."""
         self.ending.set()
         self.join(60)
         assert not self.is_alive(), f"{self.name} does not end"
@@ -136,7 +136,7 @@ class Member(threading.Thread):
 
 
 class ConfluentMember(Member):
-    """librdkafka."""
+    """A member that uses librdkafka."""
 
     def consume(self) -> None:
         consumer = ConfluentConsumer(
@@ -154,7 +154,7 @@ class ConfluentMember(Member):
         unacknowledged: dict[int, int] = {}
 
         def revoked(consumer: Any, _: list[Any]) -> None:
-            # Their next owner has committed more by the time of the next commit here.
+            # Commit now: by this member's next regular commit, the next owner will have committed higher offsets.
             self._commit(consumer, unacknowledged)
 
         def lost(_: Any, __: list[Any]) -> None:
@@ -180,7 +180,7 @@ class ConfluentMember(Member):
         self.account.owns(self.name, _generation(consumer), [each.partition for each in partitions])
 
     def _commit(self, consumer: Any, offsets: dict[int, int]) -> None:
-        """Commit, and be done with them: what is refused is read again by whoever may."""
+        """Commit the offsets without retrying. If the commit fails, the partition's next owner rereads the records."""
         wanted = [TopicPartition(self.topic, each, offset) for each, offset in offsets.items()]
         if not wanted:
             return
@@ -200,7 +200,7 @@ def _generation(consumer: Any) -> int:
 
 
 class PythonMember(Member, ConsumerRebalanceListener):  # type: ignore[misc]
-    """kafka-python."""
+    """A member that uses kafka-python."""
 
     def consume(self) -> None:
         self._consumer = consumer = KafkaConsumer(
@@ -212,7 +212,7 @@ class PythonMember(Member, ConsumerRebalanceListener):  # type: ignore[misc]
             auto_offset_reset="earliest",
             enable_auto_commit=False,
         )
-        # A subscribe while its first Metadata request is under way is overlooked for five minutes.
+        # For five minutes, kafka-python ignores a subscription made during its first Metadata request.
         consumer.partitions_for_topic(self.topic)
         consumer.subscribe([self.topic], listener=self)
         try:
@@ -220,7 +220,7 @@ class PythonMember(Member, ConsumerRebalanceListener):  # type: ignore[misc]
                 try:
                     found = consumer.poll(timeout_ms=PYTHON_POLL_MS, max_records=COMMIT_EVERY)
                 except KafkaError:
-                    # It gives up when a coordinator is named that its metadata does not have any more.
+                    # kafka-python raises if it is given a coordinator that is no longer in its metadata.
                     continue
                 for where, records in found.items():
                     for record in records:
@@ -231,7 +231,7 @@ class PythonMember(Member, ConsumerRebalanceListener):  # type: ignore[misc]
             consumer.close()
 
     def on_partitions_revoked(self, revoked: Any) -> None:
-        """Nothing is held back."""
+        """There is nothing to commit, because every poll is committed at once."""
 
     def on_partitions_assigned(self, assigned: Any) -> None:
         self.account.owns(self.name, self._generation(), [each.partition for each in assigned])

@@ -44,11 +44,11 @@ class Member:
         self._topics = topics
 
     def on_assigned(self, partitions: Sequence[TopicPartition]) -> None:
-        """Plain."""
+        """A synchronous callback."""
         self.told.append(("assigned", sorted(each.partition for each in partitions)))
 
     async def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
-        """A coroutine."""
+        """An asynchronous callback."""
         await asyncio.sleep(0)
         self.told.append(("revoked", sorted(each.partition for each in partitions)))
 
@@ -77,7 +77,7 @@ class Member:
 
 
 class KafkaMember:
-    """The same with librdkafka over the Kafka protocol."""
+    """A librdkafka consumer that reads over the Kafka protocol until it is told to stop."""
 
     def __init__(self, cluster: LocalCluster, group: str, topic: str, **settings: Any) -> None:
         self.read: list[tuple[int, int]] = []
@@ -120,7 +120,7 @@ class KafkaMember:
 
 
 class KafkaPythonMember:
-    """The same with kafka-python."""
+    """A kafka-python consumer that reads until it is told to stop."""
 
     def __init__(self, cluster: LocalCluster, group: str, topic: str) -> None:
         self.read: list[tuple[int, int]] = []
@@ -160,7 +160,7 @@ class KafkaPythonMember:
 
 
 async def until(true: Callable[[], bool], what: str) -> None:
-    """Wait for something that is looked at now and then, because no event tells it."""
+    """Poll a condition for which there is no event to wait on."""
     try:
         async with asyncio.timeout(LIMIT_S):
             while not true():  # noqa: ASYNC110 - other processes tell nothing
@@ -170,13 +170,13 @@ async def until(true: Callable[[], bool], what: str) -> None:
 
 
 async def filled(cluster: LocalCluster, admin: Admin, topic: str, *, partitions: int, records: int) -> None:
-    """A topic with numbered records, as many in each partition."""
+    """Create a topic with numbered records, spread evenly over its partitions."""
     await admin.create_topic(topic, partitions=partitions, replication_factor=3)
     await send(cluster, topic, range(records), partitions)
 
 
 async def send(cluster: LocalCluster, topic: str, numbers: Sequence[int], partitions: int) -> None:
-    """Numbered records in turn."""
+    """Send numbered records to the partitions round-robin."""
     async with Producer(cluster.bootstrap) as producer:
         for number in numbers:
             await producer.send(topic, b"%d" % number, partition=number % partitions)
@@ -188,5 +188,5 @@ def twice(places: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
 
 
 def places(records: Sequence[ConsumerRecord]) -> list[tuple[int, int]]:
-    """(partition, offset) of each."""
+    """Return (partition, offset) of each record."""
     return [(each.partition, each.offset) for each in records]

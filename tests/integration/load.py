@@ -30,7 +30,7 @@ class Load:
 
     @asynccontextmanager
     async def running(self) -> AsyncIterator[None]:
-        """Send all the time; at the end everything sent must be acknowledged."""
+        """Send for the duration of the block. At its end, all sent records must be acknowledged."""
         async with Producer(self._bootstrap, linger_ms=1, delivery_timeout_s=self._delivery_timeout_s) as producer:
             stop = asyncio.Event()
             async with asyncio.TaskGroup() as tasks:
@@ -58,7 +58,7 @@ class Load:
             await asyncio.sleep(1 / self._rate)
 
     async def more_acks(self, count: int = 50, limit_s: float = LIMIT_S) -> None:
-        """Wait until so many more records are acknowledged."""
+        """Wait until `count` more records are acknowledged."""
         target = len(self.acked) + count
         async with asyncio.timeout(limit_s):
             while len(self.acked) < target:

@@ -10,10 +10,10 @@ COMPLAINTS = re.compile(
     r"Traceback \(most recent|never retrieved|never awaited|was destroyed but|Exception in callback|"
     r"Exception ignored|Unhandled|this is a bug|ERROR:|WARNING:|Task exception"
 )
-# Times, durations and numbers differ from line to line of one and the same event.
+# Repeats of the same event differ in their times, durations and other numbers.
 NUMBERS = re.compile(r"\d+(\.\d+)?")
 REPEATED_MAX = 40
-# A node that dies and comes back is worth a line or two in each log, as often as it does.
+# Each restart of a node may add a line or two to every node's log.
 STARTED = re.compile(r"listening .*name=GRPC\b")
 LINES_A_START = 2
 LOUD = re.compile(r"\[(warning|error) *\]")

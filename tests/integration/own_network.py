@@ -30,7 +30,7 @@ table inet cuts {
 
 
 def in_own_network(test: Callable[[Path], None]) -> Callable[[Path], None]:
-    """Run a test in a network of its own. Skips with the reason where that cannot be had."""
+    """Run a test in its own network namespace. Skips with the reason if that is not possible."""
 
     @functools.wraps(test)
     def run(tmp_path: Path) -> None:
@@ -76,7 +76,7 @@ class Host:
         self.process: subprocess.Popen[bytes] | None = None
 
     def plug_in(self) -> None:
-        """Make the namespace, on the bridge."""
+        """Create the namespace and attach it to the bridge."""
         _run("ip", "netns", "add", self._namespace)
         peer = ("type", "veth", "peer", "name", "eth0", "netns", self._namespace)
         _run("ip", "link", "add", self._link, *peer)
@@ -87,15 +87,15 @@ class Host:
         self._inside("nft", "-f", "-", text=DROP_TABLE)
 
     def unplug(self) -> None:
-        """Take the namespace away."""
+        """Delete the namespace."""
         subprocess.run(["ip", "netns", "del", self._namespace], check=False)
 
     def hears_no_more(self, *addresses: str) -> None:
-        """Drop what comes from there, from now on."""
+        """Drop all packets from these addresses from now on."""
         self._inside("nft", "add", "element", "inet", "cuts", "away", f"{{ {', '.join(addresses)} }}")
 
     def hears_all(self) -> None:
-        """Drop nothing."""
+        """Stop dropping packets."""
         self._inside("nft", "flush", "set", "inet", "cuts", "away")
 
     def start(self) -> None:
@@ -153,14 +153,14 @@ class Network:
             host.hears_no_more(cut.address)
 
     def heal(self) -> None:
-        """All ways are open."""
+        """Restore all links."""
         for host in self.hosts.values():
             host.hears_all()
 
 
 @contextmanager
 def network(folder: Path, nodes: int = 3, **settings: str) -> Iterator[Network]:
-    """Nodes that run; `settings` have underscores for dots. Only inside of `in_own_network`."""
+    """Run nodes; `settings` have underscores for dots. Use this only inside `in_own_network`."""
     assert os.environ.get(INSIDE), "this would change the machine's own network"
     safe = {"default.replication.factor": str(nodes), "min.insync.replicas": str(min(nodes, 2))}
     named = {key.replace("_", "."): value for key, value in settings.items()}

@@ -18,7 +18,7 @@ FAST = {
 
 
 class Members:
-    """Consumers of one group, polled in turn. read: what they were given, once each."""
+    """Consumers of one group, polled in turn. read: the set of values that they have received."""
 
     def __init__(self, bootstrap: str, group: str = "g") -> None:
         self._bootstrap = bootstrap

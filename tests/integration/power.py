@@ -13,7 +13,7 @@ SIZE_BYTES = 96 << 20
 
 @contextmanager
 def lossy_file_systems(folder: Path, names: list[str]) -> Iterator[list[LossyFileSystem]]:
-    """One at FOLDER/NAME for each name; gone with their mounts and loop devices afterwards. Skips with the reason."""
+    """Mount a file system at FOLDER/NAME for each name, and remove them afterwards. Skips if that is not possible."""
     if not can_mount():
         pytest.skip("this needs root, loop devices, and the packages e2fsprogs and mount")
     made = [LossyFileSystem(folder / f"{name}.img", folder / name) for name in names]

@@ -42,7 +42,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 @pytest.fixture
 def play(cluster: LocalCluster) -> Play:
-    """Runs a story that is given stubs of the admin and the log service."""
+    """Runs a coroutine function with stubs of the admin service and the log service."""
 
     async def run(story: Story) -> None:
         async with AsyncExitStack() as stack:
@@ -197,7 +197,7 @@ def test_a_senseless_sequence_is_refused_and_the_stream_goes_on(
 
 
 def test_an_empty_request_is_a_heartbeat(play: Play) -> None:
-    """Both ways: a proxy that hears nothing ends the call."""
+    """Heartbeats go in both directions, because a proxy ends an idle call."""
 
     async def story(_: Any, log: Any) -> None:
         call = log.StreamProduce()
@@ -254,7 +254,7 @@ def test_after_an_error_the_next_offset_is_the_requested_one(play: Play, streame
 def test_highly_compressed_records_arrive_within_client_size_limits(
     play: Play, read: Callable[..., AsyncIterator[pb.PartitionFetched]]
 ) -> None:
-    """16 KB in the log, 10 MB in plain; gRPC's clients take 4 MiB when nothing is set."""
+    """16 KB in the log are 10 MB uncompressed. By default, gRPC clients accept 4 MiB."""
 
     async def story(admin: Any, log: Any) -> None:
         topic = f"unpacked-{random.randrange(1 << 30)}"
@@ -304,7 +304,7 @@ def test_a_record_above_the_client_limit_ends_the_call_with_a_remedy(
 
 
 def test_a_client_that_ends_its_side_still_gets_what_it_gave_credit_for(play: Play) -> None:
-    """As command line tools do, that send one message and end."""
+    """Command-line tools do this: they send one message and half-close the stream."""
 
     async def story(admin: Any, log: Any) -> None:
         await _topic(admin, log, "ended")

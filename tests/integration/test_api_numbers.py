@@ -1,5 +1,5 @@
-"""`ottla.v1` with every number of every request at its extremes, one at a time: an answer or a refusal, no bug of ours,
-and a node that serves on.
+"""Sets each number of each `ottla.v1` request to extreme values, one at a time. The node must answer or reject the
+request without an internal error, and keep serving.
 """
 
 import asyncio
@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "numbers"
 WAIT_S = 1.0
-"""How long a call may wait: some of what is asked for here never comes."""
+"""The deadline of each call. Some of these requests wait for something that never happens."""
 AT_ONCE = 16
 INT32 = (-(2**31), -2, -1, 0, 1, 70_000, 2**31 - 1)
 EXTREMES: dict[int, tuple[Any, ...]] = {
@@ -56,12 +56,12 @@ OF_ITS_KIND = {
 }
 # Fields that can replace others.
 ALTERNATIVES = ("topics.assignments", "topics.configs", "assignments", "partitions.batches")
-# A status that says: something happened that nobody thought of.
+# These statuses mean that the node hit an unhandled error.
 BUGS = (grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL)
 
 
 def _fill(message: Message, given: dict[str, Any], path: str = "") -> Iterator[tuple[str, int]]:
-    """Put one of everything into a request, and what is `given` at its place; tells the place and type of numbers."""
+    """Set every field of a request, using the values in `given` by path. Yields the path and type of each number."""
     for field in message.DESCRIPTOR.fields:
         name = f"{path}{field.name}"
         held = getattr(message, field.name)
@@ -85,7 +85,7 @@ def _fill(message: Message, given: dict[str, Any], path: str = "") -> Iterator[t
 
 
 def _requests(method: MethodDescriptor) -> dict[str, Message]:
-    """By what is in them. Topics and groups that are made are new ones."""
+    """Return the requests, keyed by "field=value". Each uses new names for the topics and groups that it creates."""
     kind = GetMessageClass(method.input_type)
     made: dict[str, Message] = {}
     for place, type_ in dict(_fill(kind(), {})).items():
@@ -139,7 +139,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 async def _status(channel: grpc.aio.Channel, method: MethodDescriptor, request: Message) -> Any:
-    """How a call ends that nobody waits for very long."""
+    """Make a call with a short deadline, and return its status."""
     path = f"/{method.containing_service.full_name}/{method.name}"
     answer = GetMessageClass(method.output_type).FromString
     written = type(request).SerializeToString

@@ -16,10 +16,10 @@ from tests.timeouts import LIMIT_S
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 SESSION_S = 300
-"""Longer than anything here may take: nobody is out because a session is over."""
+"""Longer than any wait in these tests, so no member is removed because its session has expired."""
 
 POLLS = 15
-"""Of 0.2 s each: then it has given heartbeats often enough for it to be known when the next one is due."""
+"""Polls of 0.2 s each. By then, the member has sent enough heartbeats for the node to know when the next is due."""
 
 OVER_GRPC = f"""
 import asyncio, sys
@@ -53,7 +53,7 @@ NEW_PROTOCOL = OVER_KAFKA.replace(
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """Three nodes whose groups rebalance without delay; KIP-848 members speak every 500 ms."""
+    """Three nodes whose groups rebalance without delay; KIP-848 members send a heartbeat every 500 ms."""
     yield from quick_cluster(
         tmp_path_factory.mktemp("cluster"),
         {
@@ -81,7 +81,7 @@ async def process(program: str, bootstrap: str, group: str) -> AsyncIterator["su
 
 
 async def has(member: "subprocess.Popen[str]", count: int) -> None:
-    """It has so many partitions."""
+    """Wait until the member has `count` partitions."""
     assert member.stdout is not None
     line = ""
     async with asyncio.timeout(LIMIT_S):

@@ -24,7 +24,7 @@ Picture = dict[bytes, bytes | None]
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """Three nodes that look after their logs all the time."""
+    """Three nodes that check their logs for cleanup every 50 ms."""
     made = LocalCluster.init(
         tmp_path_factory.mktemp("cluster"),
         base_port=free_base_port(3, random.Random()),
@@ -50,7 +50,7 @@ async def _make(admin: Admin, topic: str, replicas: list[int], **more: str) -> N
 
 
 async def _fill(bootstrap: str, topic: str) -> Picture:
-    """Every key over and over; in the last round every second one is deleted. Returns what must be left."""
+    """Write every key many times, and delete every second key in the last round. Returns the expected contents."""
     wanted: Picture = {}
     async with Producer(bootstrap, linger_ms=1) as producer:
         for number in range(ROUNDS):
@@ -60,7 +60,7 @@ async def _fill(bootstrap: str, topic: str) -> Picture:
                 await producer.send(topic, value, key=b"key-%d" % key)
                 wanted[b"key-%d" % key] = value
             await producer.flush()
-        # These close the last segment that matters; the active one is never compacted.
+        # These records roll the last segment that matters, because the active segment is never compacted.
         for number in range(60):
             await producer.send(topic, b"%d" % number + b"." * 100, key=b"filler")
             wanted[b"filler"] = b"%d" % number + b"." * 100
@@ -69,7 +69,7 @@ async def _fill(bootstrap: str, topic: str) -> Picture:
 
 
 async def _read(bootstrap: str, topic: str) -> list[ConsumerRecord]:
-    """Everything up to the end as of now; an end that cannot be reached fails the test."""
+    """Read up to the current end offset. The test fails if the consumer cannot reach it."""
     where = TopicPartition(topic, 0)
     found: list[ConsumerRecord] = []
     async with asyncio.timeout(LIMIT_S), Consumer(bootstrap) as consumer:
@@ -107,7 +107,7 @@ def _picture(records: list[ConsumerRecord]) -> Mapping[bytes | None, bytes | Non
 
 
 def test_every_replica_keeps_the_last_value_of_every_key(cluster: LocalCluster) -> None:
-    """Also one that is made from a log with gaps, and all of them after a crash."""
+    """This includes a replica that was copied from a log with gaps, and all replicas after a crash."""
 
     async def run() -> None:
         async with Admin(cluster.bootstrap) as admin:
@@ -158,7 +158,7 @@ def test_a_record_without_key_is_refused_by_name(cluster: LocalCluster) -> None:
 
 
 def test_a_topic_can_become_compacted(cluster: LocalCluster, tmp_path: Path) -> None:
-    """Any record supersedes old keyless ones."""
+    """Compaction removes the records without a key that were written before the change."""
 
     async def run() -> None:
         async with Admin(cluster.bootstrap) as admin:

@@ -20,7 +20,7 @@ RECORDS = 300
 
 @pytest.fixture
 def fast_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Three nodes whose groups beat fast."""
+    """Three nodes with a short heartbeat interval for groups."""
     yield from running(tmp_path / "cluster", FAST)
 
 

@@ -34,7 +34,7 @@ def kafka_addresses(cluster: LocalCluster) -> str:
 
 @contextmanager
 def produced(addresses: str, topic: str) -> Iterator[None]:
-    """Records come all the time; at the end all that was sent is there."""
+    """Produce for the duration of the block. At its end, no record may be left unsent."""
     producer = Producer({"bootstrap.servers": addresses, "enable.idempotence": True, "log_level": 0})
     ending = threading.Event()
 
@@ -72,7 +72,7 @@ def kill_coordinators(cluster: LocalCluster, times: int) -> None:
             each.start()
         for number in range(times):
             if number == 1:
-                # Partitions change hands, too.
+                # A new member makes partitions change owners, too.
                 members[2].start()
             more_commits(account, members)
             victim = coordinator(cluster)
@@ -98,7 +98,7 @@ def kill_coordinators(cluster: LocalCluster, times: int) -> None:
 
 
 def coordinator(cluster: LocalCluster) -> int:
-    """Return the node that coordinates the group, once somebody does."""
+    """Wait until the group has a coordinator, and return its node id."""
     target = Target(kafka_addresses(cluster), "groups")
     try:
         host, port = target.coordinator(GROUP)
@@ -125,7 +125,7 @@ def fetch(addresses: str) -> dict[int, int]:
         try:
             answer = consumer.committed(wanted, timeout=LIMIT_S)
         except KafkaException as refused:
-            # librdkafka asks again by itself where nobody answers, not where a node is the coordinator not yet.
+            # librdkafka retries if a node does not answer, but not if the node is not yet the coordinator.
             if refused.args[0].code() not in NOT_YET:
                 raise
             return False

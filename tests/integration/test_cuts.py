@@ -24,17 +24,17 @@ if TYPE_CHECKING:
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
-# The kernel's next try after this would be 11 s later.
+# After a cut of this length, the kernel's next TCP retransmission would be 11 s later.
 CUT_S = 14.0
-# OTTLA_CUTS=10 measures; in the middle of other tests a few show that it works.
+# Use OTTLA_CUTS=10 to measure. In a normal test run, a few cuts show that failover works.
 CUTS = int(os.environ.get("OTTLA_CUTS", "3"))
 SLACK = 1 if "OTTLA_CUTS" in os.environ else 2
-# Next to other tests, it is enough to be faster than the kernel's next try.
+# In a normal test run, it is enough to recover before the kernel's next retransmission.
 HEALED_S = 3.0 if "OTTLA_CUTS" in os.environ else 9.0
 
 
 async def serving(admin: Admin, count: int) -> None:
-    """Wait until so many brokers are unfenced, and vote: who cuts off the only voter sees no failover."""
+    """Wait until `count` brokers are unfenced and are voters. If the only voter is cut off, there is no failover."""
     async with asyncio.timeout(60):
         while True:
             with suppress(ClientError):
@@ -46,7 +46,7 @@ async def serving(admin: Admin, count: int) -> None:
 
 
 async def in_sync_at(address: str, topic: str) -> None:
-    """Wait until a node's metadata have every replica in sync. It is asked itself: others may have been cut off."""
+    """Wait until a node's metadata shows all replicas in sync. Asks that node directly, as others may be cut off."""
     async with grpc.aio.insecure_channel(address) as channel, asyncio.timeout(120):
         stub: AdminServiceAsyncStub = AdminServiceStub(channel)
         while True:
@@ -58,7 +58,7 @@ async def in_sync_at(address: str, topic: str) -> None:
 
 
 async def gap_of_a_cut(nodes: Network, admin: Admin, topic: str) -> float:
-    """The longest time between two acknowledgements to a producer whose first address is the leader that is cut off."""
+    """Cut off the leader, which is the producer's first address. Returns the longest gap between acknowledgements."""
     await admin.create_topic(topic, partitions=1, replication_factor=3)
     await full_isr(admin, topic)
     leads = await leader(admin, topic)
@@ -77,7 +77,7 @@ async def gap_of_a_cut(nodes: Network, admin: Admin, topic: str) -> float:
 
 @in_own_network
 def test_a_producer_leaves_a_leader_that_is_cut_off(tmp_path: Path) -> None:
-    """Rows 14 and 16: the leader still answers it, and knows of no other."""
+    """Rows 14 and 16: the isolated leader still answers the producer, and does not know of a new leader."""
 
     async def scenario() -> list[float]:
         with network(tmp_path) as nodes:
@@ -92,7 +92,7 @@ def test_a_producer_leaves_a_leader_that_is_cut_off(tmp_path: Path) -> None:
 
 @in_own_network
 def test_replication_flows_soon_after_a_cut_has_healed(tmp_path: Path) -> None:
-    """Row 15: the kernel doubles its pauses between two tries for as long as the cut lasts."""
+    """Row 15: the kernel keeps doubling its retransmission interval for as long as the cut lasts."""
 
     async def scenario() -> float:
         with network(tmp_path) as nodes:
@@ -122,7 +122,7 @@ def test_replication_flows_soon_after_a_cut_has_healed(tmp_path: Path) -> None:
 
 @in_own_network
 def test_a_node_that_is_cut_off_says_so_and_what_it_knows(tmp_path: Path) -> None:
-    """Row 14: to an operator who reaches only this one; a Kafka client that begins there finds the new leaders."""
+    """Row 14: an operator may reach only this node. A Kafka client that starts there finds the new leaders."""
 
     async def alone(address: str) -> None:
         async with Admin(address) as admin, asyncio.timeout(60):
@@ -149,7 +149,7 @@ def test_a_node_that_is_cut_off_says_so_and_what_it_knows(tmp_path: Path) -> Non
             await alone(nodes.hosts[cut].grpc)
             client = AdminClient({"bootstrap.servers": nodes.hosts[cut].kafka})
             async with asyncio.timeout(LIMIT_S):
-                # A controller on a busy machine may be late with its own lease once, and lead on until it finds out.
+                # On a busy machine, a controller may renew its own lease late, and keep leading until it notices.
                 while cut in await asyncio.to_thread(leaders, client):
                     pass
 

@@ -27,7 +27,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 class Churn:
-    """A group whose members stay for a moment, while records come."""
+    """A group whose members each stay only briefly, while records are produced."""
 
     def __init__(self, cluster: LocalCluster, topic: str, settings: dict[str, Any]) -> None:
         self.sent = 0
@@ -40,11 +40,11 @@ class Churn:
 
     @property
     def read(self) -> list[tuple[int, int]]:
-        """By all members, those that are gone too."""
+        """The reads of all members, including those that have left."""
         return [each for member in self._members for each in places(member.read)]
 
     def member(self, slot: int, **settings: Any) -> Member:
-        """The next one in a slot: a slot's static members are one after the other the same one."""
+        """Create the next member of a slot. Successive static members of a slot share one instance id."""
         if "group_instance_id" in self._settings:
             settings["group_instance_id"] = f"{self._settings['group_instance_id']}-{slot}"
         topic = self._topic
@@ -64,7 +64,7 @@ class Churn:
             await self._sleep(choose([0, 0.01, between(0, 2)]))
 
     async def produce(self) -> None:
-        """Until it is over."""
+        """Produce until `over` is set."""
         async with Producer(self._cluster.bootstrap) as producer:
             while not self.over.is_set():
                 numbers = range(self.sent, self.sent + BATCH)
@@ -75,7 +75,7 @@ class Churn:
                 await self._sleep(BATCH_PAUSE_S)
 
     async def kill(self) -> None:
-        """One node after the other, until it is over."""
+        """Kill and restart random nodes, one at a time, until `over` is set."""
         while not self.over.is_set():
             await self._sleep(self._rng.uniform(2, 6))
             node_id = self._rng.choice([each.node_id for each in self._cluster.nodes])
@@ -113,13 +113,13 @@ async def churned(cluster: LocalCluster, topic: str, settings: dict[str, Any], *
 def test_graceful_joins_and_leaves_lose_and_repeat_nothing(cluster: LocalCluster, assignor: str, static: bool) -> None:
     settings: dict[str, Any] = {"group_remote_assignor": assignor}
     if static:
-        # Those that do not come back are waited for.
+        # A short session, because the group waits for static members that do not come back.
         settings |= {"group_instance_id": "slot", "session_timeout_ms": 10_000}
     churn = asyncio.run(churned(cluster, f"churn-{assignor}-{static}", settings, kills=False))
     assert twice(churn.read) == []
 
 
 def test_nothing_is_lost_when_nodes_die_meanwhile(cluster: LocalCluster) -> None:
-    """A commit whose answer died with its node may be repeated, so records may be, too."""
+    """A commit may be lost when its node dies, so records may be read twice."""
     churn = asyncio.run(churned(cluster, "churn-and-kills", {}, kills=True))
     assert set(churn.read) == {(number % PARTITIONS, number // PARTITIONS) for number in range(churn.sent)}

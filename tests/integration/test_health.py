@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def ready(address: str) -> dict[str, Any]:
-    """The body of /readyz, for any status; empty when nobody answers."""
+    """Return the body of /readyz, whatever its status, or an empty dict if the node does not answer."""
     try:
         with urllib.request.urlopen(f"http://{address}/readyz", timeout=10) as answer:
             found: dict[str, Any] = json.load(answer)
@@ -47,7 +47,7 @@ async def until(condition: Callable[[], bool]) -> None:
 
 
 def test_the_last_of_three_nodes_says_who_is_missing(own_cluster: LocalCluster) -> None:
-    """Both listeners say the same, also when the others are back."""
+    """The HTTP and gRPC listeners agree, also after the majority is back."""
     last = own_cluster.nodes[2]
 
     async def run() -> None:

@@ -1,5 +1,5 @@
-"""The Kafka listener with every number and text of every request at its extremes, one at a time: no bug of ours, and a
-node that serves on.
+"""Sets each number and string of each Kafka request to extreme values, one at a time. The node must not hit an internal
+error, and must keep serving.
 """
 
 import asyncio
@@ -26,11 +26,11 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 TOPIC = "numbers"
 WAIT_S = 1.0
-"""How long an answer may take: some of what is asked for here never comes."""
+"""How long to wait for a response. Some of these requests wait for something that never happens."""
 AT_ONCE = 16
 HEAD = struct.Struct(">ihhihc")
 NAMED_BY = 9
-"""A version in which all requests know topics by their names."""
+"""A version in which all requests identify topics by name."""
 WIDTHS = {"int8": 8, "int16": 16, "int32": 32, "int64": 64, "uint16": 16, "uint32": 32}
 USUAL = {
     "session_timeout_ms": 10_000,
@@ -71,7 +71,7 @@ def _extremes(field: Field) -> tuple[Any, ...]:
 
 
 def _filled(kind: type[KafkaMessage], version: int, given: dict[str, Any], path: str = "") -> KafkaMessage:
-    """One of everything that a version has, and what is `given` at its place."""
+    """Return a message with every field of a version set, using the values in `given` by path."""
     values = {}
     for field in kind.FIELDS:
         if not field.since <= version <= field.until:
@@ -103,7 +103,7 @@ def _places(kind: type[KafkaMessage], version: int, path: str = "") -> Iterator[
 
 
 LONGEST = 2**15 - 1
-"""Bytes of a text in Kafka's protocol."""
+"""The maximum length of a string in Kafka's protocol, in bytes."""
 REQUESTS = [
     (kind, version)
     for kind, version in messages()
@@ -132,7 +132,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
 
 
 async def _ask(address: str, request: KafkaMessage, version: int, wait_s: float) -> bool:
-    """Whether there is an answer."""
+    """Send a request, and return whether the node responds."""
     assert isinstance(request, Request)
     flexible = version >= request.FLEXIBLE
     body = (b"\0" if flexible else b"") + bytes(encode(request, version, flexible))

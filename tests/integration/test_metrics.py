@@ -57,7 +57,7 @@ def test_any_node_reports_cluster_metrics_and_from_one_selects_one(cluster: Loca
     assert told == [3, 3, 3]
     for scraped in (cluster.nodes, cluster.nodes[1:]):
         for _ in range(4):
-            # An answer is shared for a second.
+            # The node reuses a response for one second.
             time.sleep(1.1)
             alone = [bool(read(node.http, "/metrics/cluster?from=one")) for node in scraped]
         assert alone == [node is scraped[0] for node in scraped]

@@ -33,7 +33,7 @@ pytestmark = [
 ]
 
 MONITORING = Path(__file__).parents[2] / "monitoring"
-# The applicable metrics that dashboards and alerts of the three dialects query.
+# By path, the metrics that existing dashboards and alerts query: the JMX exporter's, kafka_exporter's and Redpanda's.
 PAGES = {
     "/metrics": """
         kafka_server_replicamanager_leadercount kafka_server_replicamanager_partitioncount
@@ -72,7 +72,7 @@ PAGES = {
         redpanda_application_uptime_seconds_total redpanda_rpc_active_connections""",
 }
 
-# Board 7589 of grafana.com, "Kafka Exporter Overview": what its variables and panels ask for.
+# The queries of the variables and panels in dashboard 7589 of grafana.com, "Kafka Exporter Overview".
 BOARD_7589 = (
     'kafka_consumergroup_current_offset{job=~"ottla-cluster", instance="ottla"}',
     'kafka_topic_partition_current_offset{instance="ottla",topic!="__consumer_offsets"}',
@@ -85,7 +85,7 @@ BOARD_7589 = (
 
 
 def configured(cluster: LocalCluster) -> str:
-    """Our configuration for a cluster, of which it names two nodes: they know the third."""
+    """Return our Prometheus configuration for a cluster. It names two nodes; service discovery finds the third."""
     config = (MONITORING / "prometheus.yml").read_text(encoding="utf-8").replace("15s", "1s")
     for node in cluster.nodes[:2]:
         config = config.replace(f"node{node.node_id}:8080", node.http)
@@ -93,14 +93,14 @@ def configured(cluster: LocalCluster) -> str:
 
 
 def only(config: str, nodes: Sequence[LocalNode]) -> str:
-    """The same with a fixed list of nodes, as somebody has written it who does not know the others."""
+    """Return the configuration with a static list of nodes instead of service discovery."""
     targets = json.dumps([node.http for node in nodes])
     config = re.sub(r"http_sd_configs: &nodes\n( +- .*\n)+", "http_sd_configs: *nodes\n", config)
     return config.replace("http_sd_configs: *nodes", f"static_configs: [{{targets: {targets}}}]")
 
 
 class Prometheus:
-    """A server that looks every second and waits two before it alerts."""
+    """A Prometheus server that scrapes every second, and fires an alert after two seconds."""
 
     def __init__(self, folder: Path, config: str) -> None:
         (folder / "prometheus.yml").write_text(config, encoding="utf-8")
@@ -121,13 +121,13 @@ class Prometheus:
         )
 
     def stop(self) -> None:
-        """End it."""
+        """Stop the server."""
         self._process.terminate()
         self._process.wait()
         self._log.close()
 
     def get(self, path: str, **parameters: str) -> Any:
-        """`data` of an answer; None while it does not answer."""
+        """Return the `data` of a response, or None if Prometheus does not answer."""
         query = urllib.parse.urlencode(parameters)
         try:
             with urllib.request.urlopen(f"http://{self._address}{path}?{query}", timeout=10) as got:
@@ -147,13 +147,13 @@ class Prometheus:
         return "".join(row["value"][1] for row in found["result"])
 
     def firing(self) -> set[str]:
-        """Names of the alerts that fire. That a node is slow may be true: of the machine that tests run on."""
+        """Return the names of the firing alerts, except OttlaNodeIsSlow, which a busy test machine may trigger."""
         found = self.get("/api/v1/alerts") or {"alerts": []}
         alerts = [each for each in found["alerts"] if each["state"] == "firing"]
         return {each["labels"]["alertname"] for each in alerts} - {"OttlaNodeIsSlow"}
 
     def errors(self) -> list[str]:
-        """Why targets cannot be read."""
+        """Return the scrape errors of the targets that are not up."""
         found = self.get("/api/v1/targets") or {"activeTargets": [{"lastError": "no answer"}]}
         return [each["lastError"] for each in found["activeTargets"] if each["health"] != "up"]
 
@@ -169,7 +169,7 @@ def prometheus(tmp_path: Path, own_cluster: LocalCluster) -> Iterator[Prometheus
 
 @asynccontextmanager
 async def busy(cluster: LocalCluster) -> AsyncIterator[None]:
-    """A topic that is written all the time, and a group that reads it."""
+    """Write to a topic continuously, and read it with a group."""
 
     async def read(consumer: Consumer) -> None:
         while True:
@@ -192,7 +192,7 @@ async def busy(cluster: LocalCluster) -> AsyncIterator[None]:
 
 
 async def until(condition: Any, what: str) -> None:
-    """Wait for what Prometheus will say in time."""
+    """Wait until a condition on Prometheus's data holds."""
     try:
         async with asyncio.timeout(LIMIT_S):
             while True:
@@ -204,7 +204,7 @@ async def until(condition: Any, what: str) -> None:
 
 
 def panels() -> list[tuple[str, str]]:
-    """Title and query of everything that our board shows."""
+    """Return the title and query of every panel in our dashboard."""
     board = json.loads((MONITORING / "grafana/dashboards/ottla.json").read_text(encoding="utf-8"))
     return [
         (panel["title"], target["expr"].replace("$topic", ".+").replace("$__rate_interval", "1m"))

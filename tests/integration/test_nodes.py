@@ -112,7 +112,7 @@ def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> Non
 def test_a_node_of_another_cluster_stays_separate_and_both_are_named(
     single: LocalCluster, own_cluster: LocalCluster
 ) -> None:
-    """Nobody is ended or locked out by another cluster, and the folder stays that of its own."""
+    """Neither cluster stops or locks out a node of the other, and the data directory still belongs to its cluster."""
     folder = Path(str(single.node(1).settings()["log.dir"]))
     single.down()
     node = own_cluster.node(1)
@@ -130,7 +130,7 @@ def test_a_node_of_another_cluster_stays_separate_and_both_are_named(
 
 
 def test_a_second_sigterm_ends_a_node_at_once(tmp_path: Path, port: int) -> None:
-    """The first one waits for a quorum that is not there."""
+    """After the first SIGTERM, the node waits for a quorum that does not exist."""
     config = tmp_path / "node1.toml"
     lines = [word.replace("=", ' = "', 1) + '"' for word in _settings(tmp_path / "data", port)[1::2]]
     config.write_text("\n".join(lines).replace("node.id", '"node.id"'), encoding="utf-8")
@@ -234,13 +234,13 @@ def test_a_broker_without_a_vote_joins_gets_one_and_gives_it_back(own_cluster: L
 
 @pytest.fixture
 def patient_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Three nodes that do not take a busy machine for a dead leader."""
+    """Three nodes with a long election timeout, so that a busy machine causes no election."""
     yield from running(tmp_path, {"controller.quorum.election.timeout.ms": "5000"})
 
 
 @pytest.mark.extended
 def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(patient_cluster: LocalCluster) -> None:
-    """Nothing in its settings or its folder says that it has no vote any more: it asks, and catches up."""
+    """Neither its settings nor its data show that it is no longer a voter. It must ask the others, and catch up."""
     cluster = patient_cluster
 
     async def voters(admin: Admin) -> set[int]:
@@ -273,7 +273,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
         for node in (2, 3):
             await asyncio.to_thread(own_cluster.kill, node)
         said = ""
-        # A node that gets no processor for a second says nothing at all.
+        # Retry, because a node that gets no CPU time for a second does not answer at all.
         async with asyncio.timeout(LIMIT_S):
             while "there is no controller" not in said:
                 with pytest.raises(NoBrokerError) as told:
@@ -288,7 +288,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
 
 @pytest.mark.extended
 def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) -> None:
-    """A Kafka client that is told that its topic is not there gives its records up."""
+    """A Kafka client that is told that its topic does not exist drops its records."""
 
     async def made() -> None:
         async with Admin(own_cluster.bootstrap) as admin:
@@ -316,7 +316,7 @@ def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) 
 
 @pytest.mark.extended
 def test_groups_are_listed_whole_or_not_at_all(own_cluster: LocalCluster) -> None:
-    """Without a majority nobody takes over what a dead node coordinated."""
+    """Without a majority, no node takes over the groups that a dead node coordinated."""
 
     async def listed() -> list[str]:
         async with Admin(own_cluster.bootstrap) as admin:

@@ -28,7 +28,7 @@ CORRECTED = '{"customer": "customer-3", "number": 7, "amount": 17}'
 
 
 class Shop:
-    """The example's folder, and commands that are given in it."""
+    """A copy of the example's folder, in which the test runs commands."""
 
     def __init__(self, folder: Path, bootstrap: str) -> None:
         self.folder = folder
@@ -36,7 +36,7 @@ class Shop:
         self.said = folder / "said"
 
     def serve(self) -> subprocess.Popen[bytes]:
-        """Three processes of the service."""
+        """Start the service with three workers."""
         with self.said.open("wb") as said:
             return subprocess.Popen(
                 [sys.executable, "-m", "ottla", "run", "service:app", "--workers", "3"],
@@ -62,11 +62,11 @@ class Shop:
 
     @property
     def workers(self) -> list[int]:
-        """All that there have been."""
+        """The process ids of all workers so far, including dead ones."""
         return [int(each) for each in re.findall(r"process (\d+) serves", self.said.read_text())]
 
     def paid(self) -> dict[str, list[int]]:
-        """Numbers of orders by customer, in the order in which they were paid first."""
+        """Return each customer's order numbers, in the order of their first payment."""
         found: defaultdict[str, dict[int, None]] = defaultdict(dict)
         transfers = self.folder / "transfers"
         for line in transfers.read_text().splitlines() if transfers.exists() else ():
@@ -75,20 +75,20 @@ class Shop:
         return {customer: list(numbers) for customer, numbers in found.items()}
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Wait for it."""
+        """Wait for a condition."""
         ends_s = time.perf_counter() + LIMIT_S
         while not condition():
             assert time.perf_counter() < ends_s, f"{self.paid()}\n{self.said.read_text()[-5000:]}"
             time.sleep(0.05)
 
     def until_paid(self, count: int) -> None:
-        """So many orders."""
+        """Wait until `count` orders are paid."""
         self.until(lambda: sum(map(len, self.paid().values())) >= count)
 
 
 @pytest.fixture
 def shop(own_cluster: LocalCluster, tmp_path: Path) -> Shop:
-    """With a topic, and a bank that is down."""
+    """A copy of the example, with its topic created."""
     folder = tmp_path / "orders"
     shutil.copytree(ROOT / "examples" / "orders", folder)
     made = Shop(folder, own_cluster.bootstrap)
@@ -107,7 +107,7 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(own_cluster: LocalCl
         shop.ottla("produce", "orders", "-k", ":", stdin="".join(orders[:150]))
         shop.until_paid(50)
         os.kill(shop.workers[0], signal.SIGKILL)
-        # One of them is wrong.
+        # One of the 150 orders is invalid.
         shop.until_paid(149)
         away.touch()
         shop.ottla("produce", "orders", "-k", ":", stdin="".join(orders[150:]))
@@ -116,7 +116,7 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(own_cluster: LocalCl
         away.unlink()
         own_cluster.start(1)
         shop.until_paid(299)
-        # One, unless its worker was killed between the letter and the note that it is written.
+        # There is one dead letter, or more if a worker was killed after writing it but before recording that.
         dead_letters = json.loads(shop.ottla("dead-letters", "list", "billing", "--json"))
         assert {dead_letter["exception"] for dead_letter in dead_letters} == {"bank.RefusedError"}
         for dead_letter in dead_letters:
@@ -157,7 +157,7 @@ def test_orders_are_paid_though_workers_and_nodes_are_killed(own_cluster: LocalC
 
 
 def orders_of(numbers: Iterable[int]) -> str:
-    """One of each customer for each number, as `ottla produce -k :` takes them."""
+    """Return an order for each customer and number, in the input format of `ottla produce -k :`."""
     customers = [f"customer-{each}" for each in range(CUSTOMERS)]
     return "".join(
         f"{customer}:{json.dumps({'customer': customer, 'number': number, 'amount': 1})}\n"

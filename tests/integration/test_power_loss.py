@@ -26,27 +26,27 @@ from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
-# Acknowledgements between two cuts: with the cluster barely back, in full swing, and after segments were rolled.
+# Acknowledgements between two cuts: just after recovery, under full load, and after segments have rolled.
 MOMENTS = (300, 2000, 30)
-# Metadata snapshots and new segments are under way at the time of some cut.
+# Frequent metadata snapshots and segment rolls, so that some cut interrupts one.
 SETTINGS = {"metadata.log.max.record.bytes.between.snapshots": "2048"}
 SEGMENT_BYTES = "65536"
-# So many a second that at every moment some are written and not synced yet.
+# Records per second: enough that some are always written but not yet synced.
 RATE = 2000
 
 
 class Powered:
-    """A cluster, each of whose nodes has its data on a file system of its own."""
+    """A cluster in which each node has its data on its own file system."""
 
     def __init__(self, cluster: LocalCluster, disks: Sequence[LossyFileSystem]) -> None:
         self.cluster = cluster
         self._disks = dict(zip((node.node_id for node in cluster.nodes), disks, strict=True))
 
     def cut(self, *nodes: int) -> None:
-        """The power of these nodes fails at the same moment, and their processes with it.
+        """Cut the power of these nodes at the same moment, and kill their processes.
 
-        The processes first, or one might acknowledge what is lost: an fdatasync that is under way when ext4 is shut
-        down may return without an error, in one of fifteen cuts.
+        The processes are killed first, or one might acknowledge lost data: in one of fifteen cuts, an fdatasync that is
+        in progress when ext4 is shut down returns without an error.
         """
         for node in nodes:
             self._signal_end(node)
@@ -56,11 +56,11 @@ class Powered:
             self.end(node)
 
     def cut_disk(self, node: int) -> None:
-        """Only the disk fails: the process is left to find out. Of a sync that is under way it may not."""
+        """Fail only the disk, and let the process find out. A sync that is in progress may not report the error."""
         self._disks[node].cut_power()
 
     def end(self, node: int) -> None:
-        """Nothing runs there."""
+        """Kill the node's process, and wait until it is gone."""
         self._signal_end(node)
         assert processes.wait_gone(self.cluster.node(node), LIMIT_S)
 
@@ -70,7 +70,7 @@ class Powered:
             processes.send(self.cluster.node(node), signal.SIGKILL)
 
     async def back(self, *nodes: int) -> None:
-        """Power is back on these nodes, and they serve."""
+        """Restore the power of these nodes, and wait until they serve."""
         for node in nodes:
             await asyncio.to_thread(self._disks[node].come_back)
             self.cluster.start(node)
@@ -79,7 +79,7 @@ class Powered:
 
 @contextmanager
 def powered(folder: Path, nodes: int) -> Iterator[Powered]:
-    """Nodes that serve; nothing of them is left afterwards but their files."""
+    """Run a cluster. Afterwards, only the nodes' files are left."""
     with lossy_file_systems(folder, [f"node{each}" for each in range(1, nodes + 1)]) as disks:
         port = free_base_port(nodes, random.Random())
         cluster = LocalCluster.init(folder, nodes=nodes, base_port=port, settings=SETTINGS)
@@ -138,7 +138,7 @@ def test_without_fsync_acknowledged_records_are_lost(tmp_path: Path) -> None:
                     acknowledged = max([(await each).offset for each in sent])
                     power.cut(1)
                 await power.back(1)
-                # Nobody leads by itself: the controller knows that this replica may have forgotten something.
+                # No leader is elected automatically, because the controller knows that this replica may have lost data.
                 await admin.elect_leaders([("cached", 0)], unclean=True)
                 assert await leader(admin, "cached") == 1
                 found = await admin.offsets({("cached", 0): OffsetSpec.LATEST})
@@ -166,7 +166,7 @@ def test_a_power_loss_on_all_nodes_loses_no_acknowledged_record(tmp_path: Path) 
 
 @pytest.mark.parametrize("leads", [True, False])
 def test_one_node_loses_its_disk_ends_and_comes_back(tmp_path: Path, leads: bool) -> None:
-    """After a failed fsync nothing is acknowledged by it any more (bugs.md S1, ATC'20)."""
+    """After a failed fsync, the node acknowledges nothing more (bugs.md S1, ATC'20)."""
     with powered(tmp_path, 3) as power:
 
         async def run() -> None:
@@ -190,7 +190,7 @@ def test_one_node_loses_its_disk_ends_and_comes_back(tmp_path: Path, leads: bool
 
 
 async def _ended(cluster: LocalCluster, node: int) -> None:
-    """The process ends by itself: its metadata log cannot be written."""
+    """Wait until the process exits by itself, because it cannot write its metadata log."""
     assert await asyncio.to_thread(processes.wait_gone, cluster.node(node), LIMIT_S)
 
 
@@ -218,7 +218,7 @@ def test_a_node_alone_acknowledges_only_what_it_keeps(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("first", ["the last in the ISR", "the one that had left it"])
 def test_the_last_member_of_an_isr_loses_power_too(tmp_path: Path, first: str) -> None:
-    """bugs.md I4: one replica is gone, then the last one standing loses power; they come back in either order."""
+    """bugs.md I4: one replica fails, then the last ISR member loses power. They come back in either order."""
     with powered(tmp_path, 3) as power:
 
         async def run() -> None:

@@ -36,7 +36,7 @@ asyncio.run(main())
 
 
 def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster) -> None:
-    """Nobody asks for the error any more with which their wait ends when the leader loses its lease."""
+    """When the leader loses its lease, the waiting requests fail, but no caller is left to retrieve the error."""
 
     async def prepare() -> int:
         async with Admin(own_cluster.bootstrap) as admin:
@@ -57,7 +57,7 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
     _grown(data)
     for node_id in others:
         own_cluster.pause(node_id)
-    # The followers' last answers are in: what comes now waits.
+    # The followers have stopped fetching, so any later append waits for them.
     _grown(data)
     for client in clients:
         client.kill()
@@ -71,7 +71,7 @@ def test_clients_that_die_while_they_wait_for_replicas(own_cluster: LocalCluster
 
 
 def test_clients_that_leave_while_they_are_answered(own_cluster: LocalCluster) -> None:
-    """Whatever they ask, some leave in the very moment of the answer."""
+    """The deadlines vary, so some clients leave at the very moment of the response."""
 
     async def ask(call: Callable[[float], Awaitable[object]], max_wait_s: float) -> None:
         with suppress(grpc.aio.AioRpcError):
@@ -99,7 +99,7 @@ def test_clients_that_leave_while_they_are_answered(own_cluster: LocalCluster) -
 
 
 def _grown(folder: Path) -> None:
-    """Wait until the leader has taken more."""
+    """Wait until the leader has appended more records."""
 
     def size() -> int:
         return sum(each.stat().st_size for each in folder.glob("*.log"))

@@ -24,7 +24,7 @@ WAIT_S = (COUNT * SIZE - 10 * RATE) / RATE
 
 @pytest.fixture(scope="module")
 def limited(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """A cluster of its own: whoever is called `slow` has a quota, and there is a topic."""
+    """A separate cluster with one topic, and a quota for the client id `slow`."""
     for cluster in running(tmp_path_factory.mktemp("quotas")):
         bootstrap = ",".join(str(node.kafka) for node in cluster.nodes)
         admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})

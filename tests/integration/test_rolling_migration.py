@@ -34,7 +34,7 @@ def classic(strategy: str) -> dict[str, Any]:
 
 @pytest.fixture
 def fast_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Three nodes whose groups beat fast."""
+    """Three nodes with a short heartbeat interval for groups."""
     yield from running(tmp_path / "cluster", FAST | {"group.initial.rebalance.delay.ms": "0"})
 
 
@@ -58,7 +58,7 @@ def test_a_group_is_upgraded_and_downgraded_member_by_member(fast_cluster: Local
         sent.update(values)
 
     def settled() -> None:
-        """Everybody has its share, and reads all that came meanwhile."""
+        """Send more records, and wait until the partitions are evenly assigned and all records are read."""
         more()
         members.poll_until(lambda: members.assignment_sizes() == [PARTITIONS // MEMBERS] * MEMBERS)
         members.poll_until(lambda: members.read == sent)

@@ -29,7 +29,7 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 class Watch:
-    """Looks at the committed positions all the time."""
+    """Polls the committed offsets, and records any that move back."""
 
     def __init__(self, admin: Admin, group: str, topic: str) -> None:
         self._admin = admin
@@ -40,15 +40,15 @@ class Watch:
 
     @property
     def total(self) -> int:
-        """Records that are committed."""
+        """The number of committed records."""
         return sum(max(each, 0) for each in self.seen.values())
 
     def has(self, records: int) -> bool:
-        """Whether so many are committed."""
+        """Whether at least this many records are committed."""
         return self.total >= records
 
     async def run(self) -> None:
-        """Until cancelled."""
+        """Poll until cancelled."""
         while True:
             try:
                 found = await self._admin.group_offsets(self._group, self._where)
@@ -116,7 +116,7 @@ asyncio.run(main())
 def test_a_member_that_falls_silent_with_its_coordinator_is_replaced_after_its_own_session(
     cluster: LocalCluster,
 ) -> None:
-    """The next coordinator has never heard of it; the group's own session timeout is fifteen times as long."""
+    """The next coordinator never hears from the member; the group's own session timeout is fifteen times as long."""
 
     async def run() -> None:
         topic = group = "silent"
@@ -151,7 +151,7 @@ def test_a_member_that_falls_silent_with_its_coordinator_is_replaced_after_its_o
 
 
 def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_session_ends(cluster: LocalCluster) -> None:
-    """It has opened its call to the new coordinator, which notices that the call breaks."""
+    """The member has opened its call to the new coordinator, which notices when that call breaks."""
 
     async def run() -> None:
         topic = group = "dies-later"
@@ -172,7 +172,7 @@ def test_a_member_that_dies_after_a_failover_is_replaced_long_before_its_session
                 await until(lambda: link._watch not in (None, before), "it has found the next")
                 # The coordinator answers this call after it has received the open one, which came first.
                 await victim.committed([(topic, 0)])
-                # As when its process is killed: no farewell, and all connections are closed.
+                # Act like a killed process: close all connections without leaving the group.
                 await victim._background.stop()
                 await victim._view.close_channels()
                 await until(lambda: len(member.partitions) == 2, "the other is replaced")

@@ -36,7 +36,7 @@ TEST_S = 60
 RUN_S = 240
 GROUP_SIZE = 8
 SEEDS_MAX = 1000
-"""A change of the code alters the course of a seed, so the following ones are tried, too."""
+"""Seeds to try per mutant. A code change alters what a seed does, so the following seeds are tried, too."""
 # An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
 SETTINGS = {"OTTLA_TEST_LIMIT_S": str(LIMIT_S), "OTTLA_SOAK": "2", "PYTHONDONTWRITEBYTECODE": ""}
 # pytest's exit code when some tests failed. Other codes except 0 mean that the tests did not run properly.

@@ -1,4 +1,4 @@
-"""Several things that end together."""
+"""Concurrent tasks that end together."""
 
 import asyncio
 
@@ -37,7 +37,7 @@ def test_the_first_to_end_ends_the_others() -> None:
 
 
 def test_cancelling_the_caller_cancels_all_tasks() -> None:
-    """A2: nothing is left running that nobody waits for."""
+    """A2: no task is left running without a caller that waits for it."""
 
     async def run() -> None:
         ended: list[int] = []

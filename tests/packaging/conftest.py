@@ -21,7 +21,7 @@ build_meta.build_sdist(target)
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the wheel and the sdist of what git has or would add."""
+    """A folder with the wheel and the sdist, built from the files that git tracks or would add."""
     tree, target = tmp_path_factory.mktemp("tree"), tmp_path_factory.mktemp("built")
     copy_tracked(tree)
     subprocess.run(

@@ -1,4 +1,4 @@
-"""A project outside the repository has installed the wheel: a small service, with tests as one would write them."""
+"""A project outside the repository uses the installed wheel: a small service with typical tests."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""Members of a consumer group, and whoever commits without one, as clients of simulated brokers.
+"""Group members, and consumers that commit without joining a group, as clients of simulated brokers.
 
 `Watch` checks the coordinators' responses in order (G1, G2, G3).
 """
@@ -49,12 +49,12 @@ class Groups:
         self.members = [Consumer(self, cluster.stream(f"member {each}"), f"m{each}", None) for each in range(members)]
 
     def start(self) -> None:
-        """All of them."""
+        """Start all members."""
         for each in self.members:
             each.start()
 
     def close(self) -> None:
-        """They are gone, without a word."""
+        """Kill all members; they do not leave the group."""
         self._closed = True
         for each in self.members:
             each.die()
@@ -79,7 +79,7 @@ class Groups:
     async def _exchange(
         self, consumer: Consumer, kind: str, request: Request, before: asyncio.Event | None, arrival: asyncio.Event
     ) -> None:
-        """Requests of one consumer arrive in the order in which they were asked, as on one connection."""
+        """Requests of one consumer arrive in the order in which they were sent, as on one connection."""
         life = consumer.life
         response: Any
 
@@ -130,7 +130,7 @@ class Groups:
         return None
 
     async def settled(self, limit_s: float) -> None:
-        """All read, each partition is read once."""
+        """Wait until all members read in the same generation, and each partition has exactly one owner."""
 
         def together() -> bool:
             owned = sorted(each for member in self.members for each in member.positions)
@@ -142,7 +142,7 @@ class Groups:
 
 
 async def keep_committing(cluster: SimCluster, group: str, limit_s: float, stop: asyncio.Event) -> int:
-    """Somebody who uses a group for its offsets only. Returns how often it was acknowledged."""
+    """Keep committing offsets without joining the group. Returns the last acknowledged offset."""
     rng = cluster.stream(f"commits of {group}")
     offset = acknowledged = 0
     while not stop.is_set():
@@ -187,7 +187,7 @@ async def commit(broker: Broker, group: str, offsets: dict[int, int], member: st
 
 
 def coordinator_of(cluster: SimCluster, rng: Any) -> Broker:
-    """As some living node knows it; it may be wrong. Raises CoordinatorNotAvailableError."""
+    """Return the coordinator as a random live node knows it; it may be wrong. Raises CoordinatorNotAvailableError."""
     brokers = cluster.brokers()
     found = rng.choice(brokers).image.partition(OFFSETS_TOPIC, 0) if brokers else None
     node = cluster.node(found.leader) if found is not None and found.leader > 0 else None
@@ -197,7 +197,7 @@ def coordinator_of(cluster: SimCluster, rng: Any) -> Broker:
 
 
 async def create_offsets_topic(cluster: SimCluster) -> None:
-    """With one partition, so that all groups have the same coordinator."""
+    """Create the offsets topic with one partition, so that all groups have the same coordinator."""
     topic = NewTopic(
         name=OFFSETS_TOPIC,
         partitions=1,
@@ -220,7 +220,7 @@ async def create_offsets_topic(cluster: SimCluster) -> None:
 
 
 async def serving(cluster: SimCluster, besides: Broker | None = None) -> Broker:
-    """A coordinator that has loaded its groups."""
+    """Wait for a coordinator that has loaded its groups, and return it."""
     while True:
         for broker in cluster.brokers():
             if broker is besides:

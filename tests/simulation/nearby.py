@@ -16,8 +16,8 @@ from tests.simulation.workload import History, call, leader_of
 
 
 class NearbyReader:
-    """Lives in the rack of one node. read: records; from_followers: those that a follower gave it; turned_back: how
-    often one had to send it to the leader.
+    """A reader in the rack of one node. read: records read; from_followers: those that came from a follower;
+    turned_back: how often a follower sent the reader back to the leader.
     """
 
     def __init__(self, cluster: SimCluster, history: History, partition: int, home: int) -> None:
@@ -33,7 +33,7 @@ class NearbyReader:
         self._rng = cluster.stream(f"reader {partition} in rack {home}")
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Read on until told to stop, and begin again now and then."""
+        """Read until `stop` is set, and restart from offset 0 now and then."""
         rng = self._rng
         while not stop.is_set():
             broker = self._broker(rng)
@@ -42,7 +42,7 @@ class NearbyReader:
             if rng.random() < 0.02:
                 self._offset = 0
             if rng.random() < 0.05:
-                # As clients do with every refresh of the metadata.
+                # Forget the preferred read replica, as clients do on every metadata refresh.
                 self._sent_to = None
             await asyncio.sleep(rng.uniform(0.005, 0.05))
 
@@ -73,7 +73,7 @@ class NearbyReader:
 
     def _take(self, broker: Broker, found: Fetched) -> None:
         if found.error is not None:
-            # A place that was read up to exists on every later leader, and a follower does not deny it.
+            # An offset that was reached by reading exists on every later leader, and is in range for followers.
             assert not isinstance(found.error, OffsetOutOfRangeError), found
             self.turned_back += found.error.code == ErrorCode.OFFSET_NOT_AVAILABLE
             self._sent_to = None

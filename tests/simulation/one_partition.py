@@ -29,7 +29,7 @@ async def produce(broker: Broker, acks: int, timeout_s: float, value: bytes = b"
 
 
 async def start(seed: int, nodes: int = 3, **settings: int) -> SimCluster:
-    """A cluster with one partition, led by somebody, all in sync."""
+    """Start a cluster with one partition, and wait until it has a leader and a full ISR."""
     cluster = SimCluster(seed, nodes, **settings)
     cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=min(2, nodes))
@@ -48,7 +48,7 @@ def new_isr(cluster: SimCluster) -> tuple[int, ...]:
 
 
 async def leading(cluster: SimCluster) -> Broker:
-    """Return the node that leads partition 0, once it knows."""
+    """Return the leader of partition 0, once it knows that it leads."""
 
     def found() -> Broker | None:
         broker = cluster.node(leader_id(cluster) or 1).broker
@@ -62,7 +62,7 @@ async def leading(cluster: SimCluster) -> Broker:
 
 
 async def retain(cluster: SimCluster, retention_ms: int) -> None:
-    """One more entry in the metadata log."""
+    """Set the topic's `retention.ms`, which adds an entry to the metadata log."""
     change = ConfigChange(resource=ConfigResource(ResourceType.TOPIC, TOPIC), set={"retention.ms": str(retention_ms)})
     while True:
         try:

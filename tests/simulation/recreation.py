@@ -25,14 +25,14 @@ from tests.simulation.workload import call, leader_of
 
 @dataclass
 class Lives:
-    """By topic id: what was sent to a broker that knew the topic by it, and what of that was acknowledged."""
+    """Per topic id: the values sent to a broker that knew the topic by that id, and those that were acknowledged."""
 
     sent: dict[UUID, set[str]] = field(default_factory=dict)
     acked: dict[UUID, dict[str, int]] = field(default_factory=dict)
 
 
 async def run_recreation(seed: int, faults: Sequence[ScheduledFault] | None = None, *, seconds: float = 5.0) -> int:
-    """Run it all. Returns how many topics there were in turn. Raises AssertionError."""
+    """Run the scenario. Returns how many incarnations of the topic were written to. Raises AssertionError."""
     cluster = SimCluster(seed, 3)
     cluster.start_all()
     lives = Lives()
@@ -57,7 +57,7 @@ async def run_recreation(seed: int, faults: Sequence[ScheduledFault] | None = No
 
 
 async def _churn(cluster: SimCluster, rng: random.Random, stop: asyncio.Event) -> None:
-    """Create, delete, create; at the end the topic is there."""
+    """Create and delete the topic repeatedly; it exists at the end."""
     topic = NewTopic(name=TOPIC, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
     while True:
         await _ask(cluster, rng, CreateTopics(topics=(topic,)), lambda broker: _id(broker) is not None)

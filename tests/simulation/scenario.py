@@ -37,7 +37,7 @@ async def run_scenario(
     partitions: int = 2,
     **settings: Any,
 ) -> Outcome:
-    """Run it all; `faults` are drawn from the seed when there are none. Raises AssertionError for a broken promise."""
+    """Run the scenario. By default, `faults` are drawn from the seed. Raises AssertionError for a broken guarantee."""
     cluster = SimCluster(seed, nodes, **settings)
     history = History()
     cluster.start_all()
@@ -63,7 +63,7 @@ async def run_scenario(
 
 
 async def check_end(cluster: SimCluster, history: History, partitions: int) -> None:
-    """All replicas become equal, and hold what was promised."""
+    """Wait until all replicas are equal, then check their logs against the history."""
     await until(lambda: settled(cluster, partitions), HEAL_S, "equal replicas everywhere")
     for partition in range(partitions):
         history.check_final(partition, whole_log(cluster, partition))
@@ -102,7 +102,7 @@ def _healthy(cluster: SimCluster, partitions: int) -> bool:
 
 
 def settled(cluster: SimCluster, partitions: int) -> bool:
-    """All replicas of each partition end at the same offset, and all of it is committed."""
+    """Whether all replicas of each partition end at the same offset, and all records are committed."""
     if not _healthy(cluster, partitions):
         return False
     for partition in range(partitions):

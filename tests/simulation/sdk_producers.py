@@ -1,7 +1,7 @@
 """SDK producers on simulated brokers, under faults: the guarantees of `send`.
 
-No acknowledged record is lost, none is appended twice, the records of a partition lie in its log in the order of
-`send`, and every future ends.
+No acknowledged record is lost, none is appended twice, the records of a partition are in its log in the order of
+`send`, and every future completes.
 """
 
 import asyncio
@@ -22,7 +22,7 @@ from tests.simulation.workload import History, create_topic
 PARTITIONS = 2
 PRODUCERS = 3
 SLACK_S = 3.0
-"""How much later than its delivery timeout a record may fail: the producer looks now and then."""
+"""How long after its delivery timeout a record may fail, because the producer checks only periodically."""
 
 
 class Sent(NamedTuple):
@@ -45,7 +45,7 @@ class SdkProducer:
         self.failed = 0
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Send until told to stop. Raises AssertionError for a future that does not end."""
+        """Send until `stop` is set. Raises AssertionError for a future that never completes."""
         lives = 0
         while not stop.is_set():
             lives += 1
@@ -101,7 +101,7 @@ class SdkProducer:
 
 
 async def cut_clients_off(cluster: SimCluster, stop: asyncio.Event) -> None:
-    """Cut the ways between clients and single nodes for a while, one direction or both."""
+    """Cut the links between the clients and single nodes for a while, in one direction or both."""
     rng = cluster.stream("ways of clients")
     while not stop.is_set():
         await asyncio.sleep(rng.expovariate(0.7))
@@ -117,8 +117,8 @@ async def cut_clients_off(cluster: SimCluster, stop: asyncio.Event) -> None:
 async def run_producers(
     seed: int, faults: Sequence[ScheduledFault] | None = None, *, seconds: float = 6.0
 ) -> tuple[int, int]:
-    """Run it all; `faults` are drawn from the seed when there are none. Returns how many records were acknowledged, and
-    how many failed. Raises AssertionError for a broken promise.
+    """Run the scenario. By default, `faults` are drawn from the seed. Returns how many records were acknowledged, and
+    how many failed. Raises AssertionError for a broken guarantee.
     """
     cluster = SimCluster(seed, 3)
     history = History()

@@ -13,13 +13,13 @@ from tests.simulation.workload import History, leader_of
 
 MAX_BYTES = 4096
 QUIET_S = 0.5
-"""After so long without news a reader looks whether it has missed some."""
+"""After this time without an update, a reader checks whether it has missed one."""
 LATE_S = 0.2
-"""News that has just come about may be on its way."""
+"""Grace time for a recent update that may still be on its way."""
 
 
 class Subscriber:
-    """Reads one partition, now and then without credit for a while. read: records."""
+    """Reads one partition, and sometimes has no flow-control credit for a while. read: number of records read."""
 
     def __init__(self, cluster: SimCluster, history: History, partition: int) -> None:
         self.read = 0
@@ -30,7 +30,7 @@ class Subscriber:
         self._rng = cluster.stream(f"subscriber {partition}")
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Subscribe wherever the leader may be, until told to stop. Raises AssertionError for a deaf subscription."""
+        """Subscribe at the presumed leader until `stop` is set. Raises AssertionError if an update is missed."""
         while not stop.is_set():
             broker = leader_of(self._cluster, self._partition, self._rng)
             if broker is not None:
@@ -38,7 +38,7 @@ class Subscriber:
             await asyncio.sleep(self._rng.uniform(0.005, 0.05))
 
     async def _stay(self, broker: Broker, stop: asyncio.Event) -> None:
-        """Until the subscription ends, or the node."""
+        """Read from one broker until the subscription ends or the node dies."""
         woken = asyncio.Event()
         subscriptions = FetchSubscriptions(ANYBODY, broker.fetch, woken.set)
         subscriptions.add(FetchPosition(TOPIC, self._partition, self._offset, -1, MAX_BYTES))

@@ -35,14 +35,14 @@ async def _run_housekeeping(cluster: SimCluster) -> None:
 
 
 async def _produce(cluster: SimCluster, partition: int) -> None:
-    """One record on its way at a time: nothing comes after it that would be synced, too."""
+    """Produce one record at a time, so that no later append triggers another sync."""
     rng = cluster.stream(f"producer {partition}")
     for number in range(RECORDS):
         builder = BatchBuilder()
         builder.append(cluster.wall_ms(), None, b"%d" % number)
         leader = leader_of(cluster, partition, rng)
         assert leader is not None
-        # It gives up after a second.
+        # `produce_once` gives up after a second.
         assert await produce_once(leader, partition, builder.build()) == number
         await asyncio.sleep(rng.uniform(0, 0.01))
 

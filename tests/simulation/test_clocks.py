@@ -23,7 +23,7 @@ BATCHES = 30
 
 
 async def started(seed: int, nodes: int) -> SimCluster:
-    """Full of small segments; housekeeping looks every second."""
+    """Start a cluster whose topic has several small segments; retention is checked every second."""
     cluster = SimCluster(seed, nodes, log_retention_check_interval_ms=1000)
     cluster.start_all()
     configs = {"segment.bytes": "1048576"}
@@ -42,7 +42,7 @@ async def started(seed: int, nodes: int) -> SimCluster:
 
 
 async def produce(cluster: SimCluster, broker: Broker, value: bytes) -> None:
-    """A client whose clock is right."""
+    """Produce a record as a client with a correct clock."""
     await send(broker, batch_of(value, cluster.wall_ms()))
 
 
@@ -66,7 +66,7 @@ def batch_of(value: bytes, timestamp_ms: int) -> bytes:
 
 
 async def send(broker: Broker, batch: bytes) -> int:
-    """Returns its offset."""
+    """Produce a batch and return its offset."""
     results = broker.produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch)], ACKS_ALL)
     await ProduceService.wait_for_replicas(results, 5.0)
     if results[0].error is not None:
@@ -75,7 +75,7 @@ async def send(broker: Broker, batch: bytes) -> int:
 
 
 def known_right(broker: Broker) -> bool:
-    """Whether its clock is right, and it was told of no other that is wrong."""
+    """Whether the broker's clock is right, and the broker knows of no other clock that is wrong."""
     return agrees(broker) and not broker.clock.off_ms
 
 
@@ -84,7 +84,7 @@ def agrees(broker: Broker) -> bool:
 
 
 def starts(cluster: SimCluster) -> set[int]:
-    """Where the replicas of the topic begin."""
+    """Return the log start offsets of the topic's replicas."""
     return {
         partition.log.log_start_offset
         for broker in cluster.brokers()
@@ -95,7 +95,7 @@ def starts(cluster: SimCluster) -> set[int]:
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 @pytest.mark.parametrize("days", [9, -9])
 def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
-    """Nine days ahead for ten seconds: 1,402 records were gone."""
+    """A clock that was nine days ahead for ten seconds used to delete 1,402 records."""
 
     async def run() -> None:
         cluster = await started(1, nodes)
@@ -107,7 +107,7 @@ def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
         assert starts(cluster) == {0}
         now_ms = cluster.wall_ms()
         for broker in cluster.brokers():
-            # Alone it can't know, and the later time does no harm.
+            # A single node cannot tell which time is right, and using the later one does no harm.
             alone = nodes == 1 and days > 0
             assert alone or abs(broker.clock.wall_ms() - now_ms) < DIFFERS_MS
         await produce(cluster, node.broker, b"judged by the right time")
@@ -122,7 +122,7 @@ def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 def test_offsets_and_producers_outlive_a_wrong_clock(nodes: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A group that nobody reads with, and a producer that sends again what was acknowledged."""
+    """An idle group keeps its offsets, and a producer's resent batch is still recognized as a duplicate."""
     monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
 
     async def run() -> None:
@@ -141,8 +141,8 @@ def test_offsets_and_producers_outlive_a_wrong_clock(nodes: int, monkeypatch: py
             node.clock_off_ms = 9 * DAY_MS
             await asyncio.sleep(5.0)
             node.clock_off_ms = 0
-            # A node knows at once that it is right again. Before the controller does, the next wrong one would be the
-            # second of three.
+            # A node knows at once that its clock is right again. Until the controller knows too, the next wrong clock
+            # would count as the second of three.
             await until(lambda: all(map(known_right, cluster.brokers())), 5.0, "clocks that agree")
         assert positions(await serving(cluster), "idle", 1) == {0: 7}
         assert await send(await leading(cluster), batch) == offset, "it is taken for a new one"
@@ -170,7 +170,7 @@ def test_a_wrong_clock_is_reported_and_with_two_nodes_both_are() -> None:
 @pytest.mark.parametrize("power_loss", [True, False])
 @pytest.mark.parametrize("days", [9, -9, -19_000])
 def test_a_node_that_starts_with_a_wrong_clock_deletes_nothing(days: int, power_loss: bool) -> None:
-    """It has nothing but the others to tell it from a right one; nor are its logs older once it is set."""
+    """Only the other nodes show that its clock is wrong. Correcting the clock does not age its logs either."""
 
     async def run() -> None:
         cluster = await started(3, 3)
@@ -193,7 +193,7 @@ def test_a_node_that_starts_with_a_wrong_clock_deletes_nothing(days: int, power_
 
 
 def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
-    """All were wrong together: within some heartbeats they agree again."""
+    """All clocks were wrong by the same amount: the nodes agree again within a few heartbeats."""
 
     async def run() -> None:
         cluster = await started(4, 3)
@@ -210,7 +210,7 @@ def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize("days", [-9, -19_000])
 def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Machines that start in 1970, clients and all, and hear the time a minute later."""
+    """All machines, including the clients, start in the past (as early as 1970) and get the right time later."""
     monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
     monkeypatch.setattr(corrected_time, "ACCEPTED_MS", 20_000)
 

@@ -15,7 +15,7 @@ from tests.simulation.workload import create_topic, leader_of
 
 
 async def write(cluster: SimCluster, partition: int, records: int) -> Broker:
-    """So many records, each a batch of its own. Returns the leader."""
+    """Write records, each in its own batch. Returns the leader."""
     rng = cluster.stream("writer")
     await until(lambda: leader_of(cluster, partition, rng) is not None, 20, "a leader")
     leader = leader_of(cluster, partition, rng)
@@ -36,7 +36,7 @@ def _lag(facts: ClusterFacts, partition: int) -> GroupLag:
 
 
 async def _with_a_lagging_group(seed: int) -> tuple[SimCluster, Broker]:
-    """Two partitions, of which a group has read one, and 10 of 15 records of the other."""
+    """Start a cluster with two partitions. A group has read all of one, and 10 of the 15 records of the other."""
     cluster = SimCluster(seed)
     cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 2, min_isr=2)
@@ -53,7 +53,7 @@ async def _with_a_lagging_group(seed: int) -> tuple[SimCluster, Broker]:
 
 
 def test_any_node_knows_how_far_a_group_is_behind() -> None:
-    """In records, and in seconds since the next one was written."""
+    """The lag is reported in records, and as the age in seconds of the next record."""
 
     async def run() -> None:
         cluster, _ = await _with_a_lagging_group(11)
@@ -72,7 +72,7 @@ def test_any_node_knows_how_far_a_group_is_behind() -> None:
 
 
 def test_nothing_is_reported_for_an_unresponsive_node() -> None:
-    """Not even that its partitions are empty, or that a group has read them."""
+    """In particular, its partitions are not reported as empty or as fully consumed."""
 
     async def lags(seed: int) -> list[int]:
         cluster, leader = await _with_a_lagging_group(seed)
@@ -104,7 +104,7 @@ def test_concurrent_requests_share_one_response() -> None:
 
 
 def test_the_first_live_scraped_node_reports_the_cluster() -> None:
-    """The others answer for it when it does not, also while its lease has not run out yet."""
+    """Another node takes over when that node does not respond, even before its lease has expired."""
 
     async def run() -> None:
         cluster = SimCluster(14)

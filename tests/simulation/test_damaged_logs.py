@@ -16,14 +16,14 @@ from tests.storage.batches import state_of
 
 
 def damage(node: SimNode, position: int = 80) -> None:
-    """Its first batch is not what was written; those behind it are."""
+    """Flip a bit in the first batch of the node's log; the later batches stay intact."""
     (path,) = (each for each in node.disk.files() if each.startswith(f"{TOPIC}-0/") and ".log" in each)
     node.disk.flip_bit(path, position)
 
 
 @pytest.mark.parametrize("seed", range(histories(9)))
 def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
-    """All were without power, and it is back before those that have everything."""
+    """All nodes lose power, and the damaged one restarts before those with intact logs."""
 
     async def run() -> None:
         cluster = await start(seed)

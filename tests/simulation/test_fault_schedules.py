@@ -37,13 +37,13 @@ from tests.simulation.workload import create_topic
 from tests.soak import histories
 
 SEEDS = range(3)
-# More than the quorum keeps behind a snapshot for those who lag (RaftConfig.trailing_entries).
+# More entries than the quorum keeps behind a snapshot for lagging nodes (RaftConfig.trailing_entries).
 CHANGES = 1100
 TOPICS = 10
 
 
 class MoreTopics(SimClusterFault):
-    """TOPICS more topics are made, by the broker with the newest metadata: it is not cut off."""
+    """Creates TOPICS more topics through the broker with the newest metadata, which is not cut off."""
 
     async def apply(self) -> None:
         broker = max(self._cluster.brokers(), key=lambda each: each.image.offset)
@@ -150,7 +150,7 @@ def test_schedule(name: str) -> None:
 
 
 def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
-    """I7: clients still reach it, and are told to look elsewhere once its lease is over."""
+    """I7: clients still reach the old leader, and get NOT_LEADER_OR_FOLLOWER once its lease has expired."""
 
     async def run() -> None:
         cluster = await start(1)
@@ -188,7 +188,7 @@ def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
 
 
 def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
-    """Row 16: producers and readers stood there for as long as their own patience lasted."""
+    """Row 16: producers and readers used to wait there until their own timeouts expired."""
 
     async def run() -> None:
         cluster = await start(1)
@@ -224,7 +224,7 @@ async def _error_of(work: Awaitable[None]) -> OttlaError | None:
 
 
 def test_a_leader_whose_log_cannot_be_synced_is_replaced_and_comes_back_after_a_restart() -> None:
-    """S1, KAFKA-10778: it asks to be fenced, so that others lead; what it acknowledged is with them."""
+    """S1, KAFKA-10778: the leader asks to be fenced, so that another replica leads with all acknowledged records."""
 
     async def run() -> None:
         cluster = await start(2)
@@ -279,7 +279,7 @@ def test_a_leader_that_dies_is_replaced_in_a_third_of_a_second() -> None:
 
 
 def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> None:
-    """R10: and its replicas are in sync again."""
+    """R10: the node's replicas also rejoin the ISR."""
 
     async def run() -> None:
         cluster = SimCluster(5, 3, metadata_log_max_record_bytes_between_snapshots=1024)

@@ -53,7 +53,7 @@ def _serves(node: SimNode) -> bool:
 
 
 async def _one_cluster_only(cluster: SimCluster) -> None:
-    """Watch it forever."""
+    """Check continuously that at most one cluster is ever formed."""
     seen: set[str] = set()
     while True:
         seen |= _clusters(cluster)
@@ -63,7 +63,7 @@ async def _one_cluster_only(cluster: SimCluster) -> None:
 
 @pytest.mark.parametrize("seed", range(histories(40)))
 def test_any_order_of_starts_and_crashes_makes_one_cluster(seed: int) -> None:
-    """Also when nodes lose power while it is being founded, and cannot hear each other for a while."""
+    """This also holds if nodes lose power during the founding, or are partitioned for a while."""
 
     async def work(cluster: SimCluster) -> None:
         rng = cluster.stream("starts")
@@ -92,7 +92,7 @@ def test_any_order_of_starts_and_crashes_makes_one_cluster(seed: int) -> None:
 
 @pytest.mark.parametrize("seed", range(histories(6)))
 def test_one_node_grows_to_three_by_an_edit_of_the_list(seed: int) -> None:
-    """Row 40: the old node runs on with its old list, and is started with the new one later."""
+    """Row 40: the old node keeps running with its old voter list, and is restarted with the new one later."""
 
     async def work(cluster: SimCluster) -> None:
         old, *new = cluster.nodes
@@ -138,7 +138,7 @@ def test_two_more_nodes_do_not_interrupt_a_producer(seed: int) -> None:
 
 @pytest.mark.parametrize("lost", [(1, 2), (1, 3), (2, 3)])
 def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]) -> None:
-    """Row 46: no second cluster, and the survivor is neither ended nor refused."""
+    """Row 46: no second cluster is formed, and the survivor neither exits nor is rejected."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
@@ -165,7 +165,7 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
 
 @pytest.mark.parametrize(("seed", "lost"), [(1, 1), (2, 2), (3, 3), (4, 1)])
 def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes(seed: int, lost: int) -> None:
-    """Row 46, KIP-853: out, in again, a vote; and no acknowledged record is missed."""
+    """Row 46, KIP-853: the voter is removed, added again, and given a vote. No acknowledged record is lost."""
 
     async def work(cluster: SimCluster) -> None:
         history, stop = History(), asyncio.Event()
@@ -222,7 +222,7 @@ def test_two_clusters_that_list_each_other_as_voters_stay_separate() -> None:
 
 @pytest.mark.parametrize("moved", [(3,), (1,), (1, 2, 3)])
 def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ...]) -> None:
-    """Row 43: only the settings of those that moved say so; when all have moved, everybody's do."""
+    """Row 43: only the moved nodes' own settings have their new addresses, even if all nodes have moved."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
@@ -248,7 +248,7 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
 
 @pytest.mark.parametrize("seed", range(histories(30)))
 def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
-    """Issue 25, row 11: a node heard the leader that had found it, could not answer it, and stayed out forever."""
+    """Issue 25, row 11: a node received the leader's messages, could not reply to them, and never rejoined."""
 
     async def work(cluster: SimCluster) -> None:
         rng = cluster.stream("moves")
@@ -333,7 +333,7 @@ def test_different_voter_lists_form_no_cluster_and_are_both_reported() -> None:
 
 @pytest.mark.parametrize("others_live", [True, False])
 def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_live: bool) -> None:
-    """Row 51: also when those who were given up are found again and could go on among themselves."""
+    """Row 51: this also holds if the abandoned voters come back and could form a majority of their own."""
 
     async def work(cluster: SimCluster) -> None:
         history, stop = History(), asyncio.Event()

@@ -18,7 +18,7 @@ from tests.simulation.one_partition import leading, new_isr, produce, retain
 
 
 async def start(seed: int, **settings: int) -> SimCluster:
-    """A cluster with one partition, whose disks may be full soon: nodes look at them often."""
+    """Start a cluster with one partition, on disks so small that the nodes check their free space often."""
     cluster = await one_partition.start(seed, **settings)
     for node_id in (1, 2, 3):
         cluster.node(node_id).disk.capacity = int(POLL_S * FILLED_BYTES_S)
@@ -27,19 +27,19 @@ async def start(seed: int, **settings: int) -> SimCluster:
 
 
 def fill(node: SimNode) -> None:
-    """Its disk has no room left but for the metadata."""
+    """Fill the node's disk, except for the space reserved for metadata."""
     node.disk.capacity = node.disk.used_bytes() + RESERVE_BYTES - 1
 
 
 def fill_up(node: SimNode) -> None:
-    """Its disk has no room at all: somebody else's files are on it, too."""
+    """Fill the node's disk completely, as if another program's files had used the reserve."""
     node.disk.capacity = node.disk.used_bytes()
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", range(3))
 def test_a_leader_with_a_full_disk_hands_on_to_one_that_has_room(seed: int) -> None:
-    """Row 17: it stays in the ISR until there is something that it cannot take, and leads again once it can."""
+    """Row 17: the old leader stays in the ISR until it cannot append a record, and leads again once it has space."""
 
     async def run() -> None:
         cluster = await start(seed, lag_time_max_ms=60_000)
@@ -66,7 +66,7 @@ def test_a_leader_with_a_full_disk_hands_on_to_one_that_has_room(seed: int) -> N
 
 
 def test_when_all_disks_are_full_the_leader_refuses_reads_on_and_recovers() -> None:
-    """S7: before anything is appended, with an error that clients try again on, without a restart."""
+    """S7: the leader rejects a write before appending it, with a retriable error, and recovers without a restart."""
 
     async def run() -> None:
         cluster = await start(3)
@@ -98,7 +98,7 @@ def test_when_all_disks_are_full_the_leader_refuses_reads_on_and_recovers() -> N
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("leads", [True, False])
 def test_a_disk_without_any_room_holds_nobody_up(leads: bool, seed: int) -> None:
-    """Its node cannot write down who leads now, and so it follows nobody: it must not be waited for."""
+    """The node cannot persist who the new leader is, so it cannot follow. Producers must not wait for it."""
 
     async def run() -> None:
         cluster = await start(seed, lag_time_max_ms=60_000)
@@ -119,7 +119,7 @@ def test_a_disk_without_any_room_holds_nobody_up(leads: bool, seed: int) -> None
 
 @pytest.mark.parametrize("seed", range(4))
 def test_a_follower_with_a_full_disk_holds_nobody_up_and_comes_back(seed: int) -> None:
-    """S7: it leaves the ISR at its own word, long before `replica.lag.time.max.ms`; not when it is needed for it."""
+    """S7: the follower asks to leave the ISR long before `replica.lag.time.max.ms`, but stays if min ISR needs it."""
 
     async def run() -> None:
         cluster = await start(seed, lag_time_max_ms=60_000)
@@ -154,7 +154,7 @@ def test_a_follower_with_a_full_disk_holds_nobody_up_and_comes_back(seed: int) -
 
 
 def test_a_deletion_on_the_leader_frees_a_followers_full_disk() -> None:
-    """Shorter retention is the way out that is told: the follower had stopped to listen, and kept all of it."""
+    """Operators are told to shorten retention, but the full follower used to stop listening and keep all records."""
 
     async def run() -> None:
         cluster = await start(5)

@@ -18,12 +18,12 @@ from tests.soak import histories
 
 PARTITIONS = 3
 CHUNK = 5
-# A member that died is waited for until its session is over, then everybody else until the rebalance is.
+# The group waits for a dead member's session timeout, then for the other members until the rebalance timeout.
 SETTLE_S = 60.0
 
 
 async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 12.0) -> tuple[int, int]:
-    """Members and loners under faults, then peace. Returns how many commits of each kind were acknowledged."""
+    """Run members and standalone committers under faults, then heal. Returns the acknowledged commits of each kind."""
     cluster = SimCluster(seed)
     cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
@@ -65,7 +65,7 @@ def test_commits_survive_random_faults(first: int) -> None:
 
 
 async def until_committed(broker: Broker, offset: int) -> None:
-    """As a client does while a new leader has too few in-sync replicas."""
+    """Retry a commit until it succeeds, as a client does while a new leader has too few in-sync replicas."""
     async with asyncio.timeout(20.0):
         while True:
             try:
@@ -77,7 +77,7 @@ async def until_committed(broker: Broker, offset: int) -> None:
 
 
 def test_an_old_coordinator_acknowledges_nothing_by_the_high_watermark_of_the_next() -> None:
-    """KAFKA-20634: what it had appended is replaced, then its high watermark passes that place."""
+    """KAFKA-20634: the old coordinator's append is overwritten, then its high watermark passes that offset."""
 
     async def run(seed: int) -> None:
         cluster = SimCluster(seed)

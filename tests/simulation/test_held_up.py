@@ -1,4 +1,4 @@
-"""A controller that was paused must not mistake its own pause for the silence of others."""
+"""A controller that was paused must not mistake its own pause for the silence of other nodes."""
 
 import asyncio
 from collections.abc import Sequence
@@ -28,7 +28,7 @@ async def _serving(cluster: SimCluster) -> Broker:
             len(cluster.brokers()) == 3
             and active()
             and all(broker.lease.unfenced.is_set() for broker in cluster.brokers())
-            # Its own disk may be the slowest: the others then know before it does.
+            # The controller's disk may be the slowest, so the other brokers may apply the unfencing first.
             and not _fenced(active()[0])
         ),
         10,
@@ -63,7 +63,7 @@ def test_no_broker_is_fenced_after_a_pause_of_all_nodes(seed: int) -> None:
 
 
 def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Two leases run out at once, and the change that fences the first takes longer than a heartbeat."""
+    """Two leases expire at once, and the change that fences the first broker takes longer than a heartbeat."""
 
     async def run() -> None:
         cluster = SimCluster(1)
@@ -103,7 +103,7 @@ def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(monk
 
 
 async def _with_many(cluster: SimCluster, *, partitions: int, replication_factor: int) -> tuple[Broker, int]:
-    """Found the cluster and make a topic. Returns the controller, and another node that may die."""
+    """Found the cluster and create a topic. Returns the controller, and another node that the test may kill."""
     await cluster.found()
     controller = await _serving(cluster)
     topic = NewTopic(name="many", partitions=partitions, replication_factor=replication_factor)
@@ -112,7 +112,7 @@ async def _with_many(cluster: SimCluster, *, partitions: int, replication_factor
 
 
 def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 36: whoever applies a change of thousands of partitions answers nobody meanwhile, and is taken for dead."""
+    """Row 36: a node that applies one change to thousands of partitions stops responding, and is considered dead."""
     sizes: list[int] = []
     ahead: list[int] = []
     propose = QuorumController._propose
@@ -133,7 +133,7 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
         await until(lambda: not _in_isrs(controller.image, dies), 10, "the end of its fencing")
         assert sum(sizes) >= 1200
         assert max(sizes) <= 501
-        # The next partitions change while the disks of a majority have those before them (issue 25, row 20).
+        # The next change is proposed while a majority is still writing the previous one (issue 25, row 20).
         assert max(ahead) == 1
         await cluster.stop()
 
@@ -142,7 +142,7 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
 
 @pytest.mark.extended
 def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It comes back before the fencing of the last one is over, without what that one had not synced."""
+    """The broker restarts before the fencing of its previous incarnation is complete, and has lost unsynced data."""
     settle = QuorumController._settle_some
 
     async def slowly(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
@@ -165,7 +165,7 @@ def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.M
 
 
 def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The last one died when it had fenced a broker, and taken it out of the first of very many ISRs."""
+    """The previous controller died after it had fenced a broker and removed it from only some of very many ISRs."""
     settle = QuorumController._settle_some
     stuck: list[QuorumController] = []
 
@@ -182,7 +182,7 @@ def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr(QuorumController, "_settle_some", forever)
         await cluster.node(dies).kill()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
-        # Some of the 700 that are left are not the first controller's, whose own fencing would settle those.
+        # Some of the remaining 700 have no replica on the first controller, so its own fencing does not settle them.
         assert _in_isrs(controller.image, dies) == 700
         await cluster.node(first).kill()
         cluster.node(first).start()

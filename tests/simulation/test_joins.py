@@ -58,7 +58,7 @@ def _partition(broker: Broker) -> PartitionRegistration:
 
 @pytest.mark.parametrize("seed", range(histories(5)))
 def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: int) -> None:
-    """The leader epoch is the one that the leader knows, so its subscription is taken at once."""
+    """The leader already knows the replica's leader epoch, so it accepts the replica's subscription at once."""
 
     async def run() -> None:
         cluster = SimCluster(seed, 4)
@@ -88,7 +88,7 @@ def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: in
 
 @pytest.mark.parametrize("seed", range(histories(5)))
 def test_a_broker_that_had_to_register_again_joins(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """KIP-903: it hears of its new epoch from the log before the controller's answer tells it that this is its own."""
+    """KIP-903: the broker sees its new epoch in the log before the controller's response says that it is its own."""
 
     async def run() -> None:
         cluster = SimCluster(seed)
@@ -107,7 +107,7 @@ def test_a_broker_that_had_to_register_again_joins(seed: int, monkeypatch: pytes
 
         monkeypatch.setattr(QuorumController, "submit", late)
         before = controller.image.brokers[joins].broker_epoch
-        # A voter that lives is not struck off: the controller hears of no vote, and of the death a moment before.
+        # A live voter cannot be unregistered, so hide the voters from the controller and fence the broker just before.
         monkeypatch.setattr(controller.controller, "_voters", frozenset)
         async with asyncio.TaskGroup() as group:
             group.create_task(controller.controller.submit(FenceBroker(node_id=joins, broker_epoch=before)))

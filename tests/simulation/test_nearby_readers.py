@@ -21,7 +21,7 @@ CHUNK = 5
 async def scenario(
     seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 6.0
 ) -> list[NearbyReader]:
-    """A reader in each rack for each partition. Returns them."""
+    """Run a reader in each rack for each partition, under faults. Returns the readers."""
     cluster = SimCluster(seed)
     history = History()
     cluster.start_all()
@@ -68,6 +68,6 @@ def test_nothing_read_from_a_follower_is_taken_back(first: int) -> None:
 
 
 def test_without_faults_every_reader_reads_in_its_rack() -> None:
-    """Of three replicas two follow."""
+    """Two of each partition's three replicas are followers."""
     readers = run(4999, ())
     assert sum(bool(reader.from_followers) for reader in readers) == 2 * PARTITIONS

@@ -31,7 +31,7 @@ def in_sync(cluster: SimCluster) -> bool:
 
 
 def starts(cluster: SimCluster) -> list[int]:
-    """Where the replicas of the topic begin."""
+    """Return the log start offsets of the topic's replicas."""
     return [
         partition.log.log_start_offset
         for broker in cluster.brokers()
@@ -65,7 +65,7 @@ def test_retention_counts_from_the_append_on_whatever_disk(power_loss: bool, rei
         await until(lambda: len(starts(cluster)) == 3, 10.0, "three replicas")
         await asyncio.sleep(appended_s + RETENTION_S - 5.0 - asyncio.get_running_loop().time())
         assert starts(cluster) == [0] * 3
-        # A killed node may take them for as new as its start, and follows its leader's log all the same.
+        # A killed node may date the records from its restart, but it still follows its leader's log start.
         await until(lambda: starts(cluster) == [RECORDS] * 3, 10.0, "what is old to be gone")
         await cluster.stop()
 

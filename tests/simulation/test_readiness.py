@@ -55,7 +55,7 @@ def test_a_node_that_waits_for_others_says_for_whom() -> None:
 
 
 def test_a_broker_that_is_fenced_is_not_ready() -> None:
-    """Its lease holds all the same: the controller hears of it."""
+    """The broker's lease still holds, because the controller still gets its heartbeats."""
 
     async def run() -> None:
         cluster = SimCluster(7, 3)

@@ -19,6 +19,6 @@ def test_a_recreated_topic_shares_nothing_with_the_one_before(first: int) -> Non
 
 
 def test_a_node_that_slept_through_the_deletion_takes_part_in_the_new_topic() -> None:
-    """Its old log lies in the folder that the new one needs: it is removed because its id is nobody's any more."""
+    """The old log is in the folder that the new one needs. It is removed because no topic has its id any more."""
     faults = [ScheduledFault(0.3, Kill, 3), ScheduledFault(3.0, StartAll)]
     assert simulate(run_recreation(7, faults)) > 2

@@ -19,7 +19,7 @@ from tests.simulation.workload import History, create_topic, produce
 from tests.soak import histories
 
 SEEDS = range(histories(6))
-# So many changes that the entries which the absent node lacks are behind a snapshot (RaftConfig.trailing_entries).
+# Enough changes that the absent node needs a snapshot to catch up (RaftConfig.trailing_entries).
 CHANGES = 1100
 
 
@@ -36,7 +36,7 @@ def _voters(broker: Broker) -> set[int]:
 
 
 async def _removed(cluster: SimCluster, node_id: int) -> Broker:
-    """The node loses power and is taken out by the others. Returns the broker that leads the quorum then."""
+    """Cut the node's power and remove it from the quorum. Returns the quorum's leader afterwards."""
     await cluster.node(node_id).cut_power()
     while True:
         broker = await _at_leader(cluster)
@@ -121,7 +121,7 @@ def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
 
 
 def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_know() -> None:
-    """The address that it believes it has may work on its own host only."""
+    """The address that the voter reports for itself may work only on its own host."""
 
     async def run() -> None:
         cluster = SimCluster(6, 3)

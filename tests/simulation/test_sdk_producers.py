@@ -11,7 +11,7 @@ from tests.soak import histories
 
 CHUNK = 2
 LATE_ATTEMPTS = (14,)
-"""Records that had timed out arrived after later ones: those had a new producer id, which did not fence the old one."""
+"""Seeds in which timed-out records arrived after later ones, whose new producer id did not fence the old one."""
 
 
 def run(seed: int) -> tuple[int, int]:

@@ -1,4 +1,4 @@
-"""A partition moves no faster than its throttle, as Kafka's tool sets one (KIP-73), and then the move ends."""
+"""A partition moves no faster than the throttle that Kafka's tool sets (KIP-73), and the move completes."""
 
 import asyncio
 

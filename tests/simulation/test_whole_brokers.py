@@ -37,7 +37,7 @@ def test_nothing_acknowledged_is_lost_under_random_faults(first: int) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("first", range(1000, 1000 + histories(3 * CHUNK), CHUNK))
 def test_a_single_node_keeps_what_it_acknowledged_through_power_losses(first: int) -> None:
-    """R12, S5: there is nobody else who has it."""
+    """R12, S5: no other replica has the records."""
     assert sum(run(seed, nodes=1).acked for seed in range(first, first + CHUNK)) > 0
 
 
@@ -54,7 +54,7 @@ def test_equal_seeds_make_equal_runs(seed: int) -> None:
 
 @pytest.mark.extended
 def test_a_run_does_not_depend_on_hash_seeds() -> None:
-    """Else a failing seed of one process could not be repeated in the next."""
+    """Otherwise a seed that fails in one process could not be reproduced in another."""
     script = (
         "import structlog; structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(50))\n"
         "from ottla.lab.loop import simulate\n"
@@ -97,5 +97,5 @@ FAULTS = st.lists(
 @settings(max_examples=histories(12), deadline=None, derandomize=True)
 @given(faults=FAULTS, seed=st.integers(0, 3))
 def test_no_schedule_of_faults_breaks_a_promise(faults: list[ScheduledFault], seed: int) -> None:
-    """Schedules are data: hypothesis shrinks one that does harm."""
+    """Schedules are data, so hypothesis can shrink a failing one."""
     simulate(run_scenario(seed, faults, seconds=3.0))

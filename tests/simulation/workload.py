@@ -1,7 +1,7 @@
-"""Clients of a simulated cluster, and the history that they leave behind.
+"""Clients of a simulated cluster, and the history that they record.
 
-Producers send unique values, idempotently, and try again until they are acknowledged. Readers read what is committed,
-from whoever leads. The history is checked as it grows and once more at the end.
+Idempotent producers send unique values and retry until they are acknowledged. Readers read committed records from the
+current leader. The history is checked as it grows and once more at the end.
 """
 
 import asyncio
@@ -49,7 +49,7 @@ class History:
         assert before == value, f"offset {offset} of partition {partition} was {before}, now it is {value}"
 
     def check_final(self, partition: int, log: list[tuple[int, str]]) -> None:
-        """The whole log at the end: acked once and in order, reads still true."""
+        """Check the final log: it has each acknowledged value once and in order, and matches all reads."""
         values = [value for _, value in log]
         assert len(set(values)) == len(values), "a value stands twice in the log (G4)"
         by_offset = dict(log)
@@ -67,14 +67,14 @@ class History:
 async def call(
     cluster: SimCluster, rng: random.Random, broker: Broker, work: Awaitable[T], limit_s: float = CALL_S
 ) -> T:
-    """A client's call to a broker: takes time both ways, has a timeout, gets no answer from the dead."""
+    """Call a broker as a client does: with latency both ways, a timeout, and no response from a dead node."""
     result: T | OSError
     async with asyncio.timeout(limit_s):
         await asyncio.sleep(rng.uniform(0.0001, 0.002))
         try:
             result = await work
         except OSError as error:
-            # All that the dead hear of their disks.
+            # A killed node gets an OSError from its disk.
             result = error
         await asyncio.sleep(rng.uniform(0.0001, 0.002))
     if not cluster.node(broker.node_id).alive or cluster.node(broker.node_id).broker is not broker:
@@ -85,7 +85,7 @@ async def call(
 
 
 async def create_topic(cluster: SimCluster, rng: random.Random, partitions: int, min_isr: int, **configs: str) -> None:
-    """Make the topic once all nodes vote, asking anybody until it is there."""
+    """Create the topic once all nodes vote, trying each broker until the topic exists."""
     await until(cluster.is_whole, CREATE_LIMIT_S, "a cluster in which all nodes vote")
     topic = NewTopic(
         name=TOPIC,
@@ -112,7 +112,7 @@ async def create_topic(cluster: SimCluster, rng: random.Random, partitions: int,
 
 
 def leader_of(cluster: SimCluster, partition: int, rng: random.Random) -> Broker | None:
-    """Return the node that leads, as some living node knows it: it may be wrong."""
+    """Return the leader according to a random live node, which may be wrong."""
     brokers = cluster.brokers()
     if not brokers:
         return None
@@ -123,7 +123,7 @@ def leader_of(cluster: SimCluster, partition: int, rng: random.Random) -> Broker
 
 
 async def produce(cluster: SimCluster, history: History, partition: int, name: str, stop: asyncio.Event) -> None:
-    """One idempotent producer: one batch after the other, each until it is acknowledged."""
+    """Run an idempotent producer that sends one batch at a time, and retries each until it is acknowledged."""
     rng = cluster.stream(f"producer {name}")
     producer_id = int(name[1:])
     sequence = number = 0
@@ -172,7 +172,7 @@ async def produce_once(broker: Broker, partition: int, batch: bytes) -> int:
 
 
 async def read(cluster: SimCluster, history: History, partition: int, stop: asyncio.Event) -> None:
-    """A reader that begins again now and then."""
+    """Run a reader that restarts from offset 0 now and then."""
     rng = cluster.stream(f"reader {partition}")
     offset = 0
     while not stop.is_set():
@@ -190,7 +190,7 @@ async def read(cluster: SimCluster, history: History, partition: int, stop: asyn
                 )[0]
             except (OttlaError, TimeoutError):
                 found = None
-            # A place that was read up to exists on every later leader, too.
+            # An offset that was reached by reading also exists on every later leader.
             assert found is None or not isinstance(found.error, OffsetOutOfRangeError), found
             if found is not None and found.error is None:
                 for record in decode_batches(found.batches):

@@ -35,7 +35,7 @@ def main() -> int:
         pip = [python, "-m", "pip", "install", "--quiet", "--disable-pip-version-check"]
         subprocess.run([*pip, "--constraint", str(ROOT / "constraints.txt"), "pip"], check=True)
         subprocess.run([*pip, "--constraint", str(lowest), str(ROOT), *TOOLS], check=True)
-        # Old libraries use what newer ones have deprecated since.
+        # Old libraries use features that newer ones have since deprecated.
         flags = ["-q", "-p", "no:cacheprovider", "-W", "ignore::DeprecationWarning"]
         return subprocess.run(
             [python, "-m", "pytest", *flags, *TESTS], cwd=ROOT, env=_environment(), check=False
@@ -43,7 +43,7 @@ def main() -> int:
 
 
 def lower_ends() -> list[str]:
-    """`name==version` for each library of the wheel. Raises ValueError when one has no lower end."""
+    """Return `name==version` for each dependency of the wheel. Raises ValueError if one has no lower bound."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     found = []
     for wanted in project["dependencies"]:
@@ -55,7 +55,7 @@ def lower_ends() -> list[str]:
 
 
 def _environment() -> dict[str, str]:
-    """Without what would lead to another environment's packages."""
+    """Return the environment without PYTHONPATH, which could expose another environment's packages."""
     return {name: value for name, value in os.environ.items() if name != "PYTHONPATH"}
 
 

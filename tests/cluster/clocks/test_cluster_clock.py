@@ -8,7 +8,7 @@ DAY_MS = 24 * 3_600_000
 
 
 class Machine:
-    """Its wall clock may be set; the other one may not."""
+    """A machine whose wall clock can be set, unlike its monotonic clock."""
 
     def __init__(self) -> None:
         self.now_ms = 0
@@ -22,7 +22,7 @@ class Machine:
         return NOON_MS + self.now_ms + self.off_ms
 
     def compared(self, *, asked_ms: int = 0) -> None:
-        """The others' clocks are right."""
+        """Deliver a heartbeat reply in which the cluster's median time is correct."""
         reply = HeartbeatReply(fenced=False, caught_up=True, median_ms=NOON_MS + self.now_ms)
         self.clock.compared(reply, asked_ms, node_id=1)
 

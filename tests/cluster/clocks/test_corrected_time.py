@@ -29,7 +29,7 @@ def test_time_continues_steadily_when_clocks_disagree() -> None:
 
 
 def test_a_single_node_accepts_a_clock_jump_after_a_while() -> None:
-    """Else a machine whose clock was set right after its start would never delete anything."""
+    """Otherwise a machine whose clock was corrected just after its start would never delete anything."""
     time = CorrectedTime()
     time.compared(-1, NOON_MS, 0, alone=True)
     assert time.agrees
@@ -42,7 +42,7 @@ def test_a_single_node_accepts_a_clock_jump_after_a_while() -> None:
 
 
 def test_time_continues_on_a_single_node_whose_clock_is_set_back() -> None:
-    """For a while: what was noted by the earlier time would be taken for old."""
+    """Only for a while. Timestamps taken from the earlier time would later look old."""
     time = CorrectedTime()
     time.compared(-1, NOON_MS, 0, alone=True)
     assert (time.read(NOON_MS - DAY_MS + 5, 5), time.agrees) == (NOON_MS + 5, False)

@@ -37,7 +37,7 @@ NOW_MS = 100_000
 
 
 def summary(ends: tuple[int, int], offsets: tuple[int, int], leader: int = 1) -> GroupSummary:
-    """ends, offsets: 30 seconds ago, and now."""
+    """`ends` and `offsets` each hold the value of 30 seconds ago and the current value."""
     topic = TopicImage("t", uuid4(), {0: PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=leader)})
     position = PositionState("t", 0, offsets[1], 0, offsets[0])
     node = NodeState(NodeVitals(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})

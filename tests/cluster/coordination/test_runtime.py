@@ -24,7 +24,7 @@ LOAD_S = 0.1
 
 
 class Kept(NamedTuple):
-    """A record: the number under a name."""
+    """A record that stores a counter's value under its name."""
 
     name: str
     number: int
@@ -71,7 +71,7 @@ class Numbers:
 
 
 class Add(NamedTuple):
-    """A request: the number is to go up. Answered with what it is then."""
+    """A request to increment a counter. The response is the new value."""
 
     key: str
 
@@ -82,7 +82,7 @@ class Add(NamedTuple):
 
 
 class Node:
-    """The only broker, with the only partition of numbers."""
+    """A single broker that leads the only partition of the counters' topic."""
 
     def __init__(self, partition: Partition | None = None) -> None:
         self.partition = partition or replica(1)

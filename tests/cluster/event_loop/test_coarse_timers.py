@@ -35,7 +35,7 @@ def test_no_timer_fires_early_or_much_too_late() -> None:
 
 
 def test_timers_that_are_due_together_fire_in_batches() -> None:
-    """Thousands kept the quorum's heartbeats waiting."""
+    """Thousands of timers that fired at once used to delay the quorum's heartbeats."""
 
     async def run() -> None:
         ended: list[tuple[float, Sleeper]] = []

@@ -10,7 +10,7 @@ from ottla.lab.loop import simulate
 
 
 class Process:
-    """A clock and a collector."""
+    """A fake clock and a fake garbage collector."""
 
     def __init__(self) -> None:
         self.now_s = 100.0
@@ -35,7 +35,7 @@ class Process:
         return self.frozen
 
     def collect(self, took_s: float, generation: int = FULL) -> None:
-        """A collection."""
+        """Simulate a collection that takes `took_s`."""
         self.pauses("start", {"generation": generation})
         self.now_s += took_s
         self.pauses("stop", {"generation": generation})
@@ -62,7 +62,7 @@ def test_frozen_objects_are_scanned_once_after_a_while() -> None:
 
 
 def test_many_frozen_objects_cause_an_earlier_full_scan() -> None:
-    """Callers that left in the middle of 100,000 calls left 50 MB for an hour."""
+    """Callers that disconnected during 100,000 calls used to leave 50 MB of garbage for an hour."""
     process = Process()
     process.collect(0.1)
     process.new = FORGIVE_OBJECTS

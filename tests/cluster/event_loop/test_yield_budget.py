@@ -12,7 +12,7 @@ from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 
 def test_iterating_a_list_yields_to_other_tasks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Time is what each thing takes."""
+    """The fake clock advances only when an item is processed."""
     now_s = 0.0
     monkeypatch.setattr(real_time, "perf_counter", lambda: now_s)
     seen: list[str] = []
@@ -45,7 +45,7 @@ def test_names_are_in_order_however_many_runs_they_were_sorted_in(monkeypatch: p
 
 
 def test_the_items_of_a_large_message_are_freed_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Freed with the message, 100,000 things held everybody up for 60 ms."""
+    """Freeing 100,000 items together with their message blocked the event loop for 60 ms."""
     monkeypatch.setattr("ottla.cluster.listeners.kafka.request.A_PIECE", 2)
     monkeypatch.setattr(yield_budget, "A_PIECE", 2)
     topic = MetadataRequestTopic(name="t")

@@ -28,8 +28,8 @@ HEARTBEAT_MS = 100
 
 
 class Controller:
-    """Answers what the tests lay down. delay_s: how long an answer takes. told: the epochs told as new. turned: whether
-    the lease held whenever it was said to have begun or ended."""
+    """A controller with scripted responses. delay_s: the response time. told: the new broker epochs that were reported.
+    turned: whether the lease held each time its start or end was reported."""
 
     def __init__(self) -> None:
         self.node_id = 1
@@ -45,7 +45,7 @@ class Controller:
         self.asked_at_once = 0
 
     def registration(self) -> RegisterBrokerRequest:
-        """The broker's own: see Incarnation."""
+        """Return the broker's registration request, as Incarnation does."""
         return RegisterBrokerRequest(
             node_id=1, cluster_id="c", incarnation=UUID(int=1), listeners={}, min_metadata_level=1, max_metadata_level=1
         )
@@ -74,7 +74,7 @@ Work = Callable[[BrokerLease, Controller], Awaitable[None]]
 
 
 def run(work: Work) -> None:
-    """`work` while a broker renews its lease, after the first renewal."""
+    """Run `work` after the first renewal, while the broker keeps renewing its lease."""
 
     async def running() -> None:
         controller = Controller()
@@ -120,7 +120,7 @@ def test_a_lease_ends_with_the_session_when_nobody_confirms_it() -> None:
 
 @pytest.mark.parametrize("deposed", [True, False])
 def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) -> None:
-    """Row 16: who waits for an acknowledgement must hear that none will come."""
+    """Row 16: a producer that waits for an acknowledgement must learn that none will come."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         await asyncio.sleep(3 * SESSION_MS / 1000)
@@ -140,7 +140,7 @@ def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) ->
 
 
 def test_a_lease_counts_from_the_request_and_not_from_the_response() -> None:
-    """I7: the controller's session may have begun as early as that; the answer may have been on its way for long."""
+    """I7: the controller's session may have started when the request was sent, and the response may be delayed."""
 
     late_s = 0.4 * SESSION_MS / 1000
 
@@ -185,7 +185,7 @@ def test_a_short_expiry_is_reported_unless_the_node_stops(leaving: bool, lines: 
 
 
 def test_late_responses_keep_a_lease_alive() -> None:
-    """A controller that is busy takes longer for an answer than it is from one heartbeat to the next."""
+    """A busy controller takes longer than the heartbeat interval to respond."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         controller.delay_s = 0.45 * SESSION_MS / 1000
@@ -215,7 +215,7 @@ def test_an_out_of_order_response_is_ignored() -> None:
 
 
 def test_a_broker_that_the_controller_does_not_know_registers_again() -> None:
-    """KIP-903: whom it follows is told when it knows its new epoch, and no sooner."""
+    """KIP-903: the broker tells its leaders only when it has received a new broker epoch."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         controller.refusal = StaleBrokerEpochError("another epoch is registered")
@@ -232,7 +232,7 @@ def test_a_broker_that_the_controller_does_not_know_registers_again() -> None:
 
 
 def test_fence_and_shutdown_requests_are_sent_at_once() -> None:
-    """S1 and controlled shutdown: not with the next heartbeat that is due."""
+    """S1 and controlled shutdown: the requests do not wait for the next scheduled heartbeat."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         before = len(controller.heartbeats)
@@ -286,7 +286,7 @@ def test_shutdown_does_not_wait_without_a_controller() -> None:
 
 @pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedMetadataLevelError])
 def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
-    """I9: to try it forever would hide it from the operator."""
+    """I9: retrying forever would hide the error from the operator."""
 
     async def running() -> None:
         controller = Controller()
@@ -299,7 +299,7 @@ def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
 
 
 def test_other_errors_are_retried() -> None:
-    """The last life of this broker may not have been fenced yet."""
+    """The previous incarnation of this broker may not have been fenced yet."""
 
     async def running() -> None:
         controller = Controller()
@@ -345,7 +345,7 @@ def test_a_slow_response_does_not_delay_the_next_heartbeat() -> None:
 
 
 def test_a_broker_stops_serving_before_it_asks_to_be_fenced() -> None:
-    """Others get what its clients read as soon as the controller has heard it."""
+    """As soon as the controller gets the request, the partitions of this broker's consumers go to other consumers."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         told: list[tuple[bool, int]] = []

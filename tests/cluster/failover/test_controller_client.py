@@ -21,7 +21,7 @@ REQUEST = AllocateProducerIds(node_id=3, broker_epoch=1)
 
 
 class World:
-    """Node 1 asks. `leader` is where it believes the controller; answers are given one after the other."""
+    """Node 1 sends the requests and believes that `leader` is the controller. `answers` are returned in order."""
 
     def __init__(self, leader: int | None, *answers: ControllerAnswer | Exception) -> None:
         self.answers = list(answers)
@@ -84,7 +84,7 @@ def test_a_request_is_retried_until_it_is_answered() -> None:
 
 @pytest.mark.parametrize("error", [PeerGoneError("gone"), NotControllerError("not me")])
 def test_a_request_without_retries_is_sent_once(error: OttlaError) -> None:
-    """I3: a proposal that is sent a second time behind the leader's back may be taken when it believes it refused."""
+    """I3: the controller could accept a silently resent proposal that the leader believes was rejected."""
     world = World(2, error, ControllerAnswer(7, Done()))
     with pytest.raises(ControllerUnavailableError):
         simulate(world.client.ask_once(REQUEST, 5.0))

@@ -17,7 +17,7 @@ GOOD, BAD = UUID(int=1), UUID(int=2)
 
 
 class Controller:
-    """Refuses what belongs to the topic BAD."""
+    """Rejects the proposals for the topic BAD."""
 
     def __init__(self) -> None:
         self.asked: list[AlterPartition] = []
@@ -37,7 +37,7 @@ class Controller:
 
 
 def test_proposals_and_answers_come_through() -> None:
-    """KIP-903: members as the leader saw them, itself as it is registered now."""
+    """KIP-903: followers have the broker epochs that the leader saw, and the leader has its current one."""
     controller = Controller()
     me = SimpleNamespace(node_id=1, broker_epoch=11)
     channel = IsrChannel(controller, me, MetadataCache())  # type: ignore[arg-type]

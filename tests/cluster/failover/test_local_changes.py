@@ -63,7 +63,7 @@ def test_a_partition_that_moves_away_is_removed_and_one_whose_topic_is_gone_dele
 
 
 def test_a_recreated_topic_is_a_different_topic() -> None:
-    """I8: the name says nothing."""
+    """I8: the id identifies a topic, not the name."""
     other = UUID(int=2)
     changes = local_changes(image(topic(part(1))), image(topic(part(1), topic_id=other)), ME)
     assert changes.deleted == [(T, 0)]
@@ -94,7 +94,7 @@ CHANGES = st.lists(
 
 
 def history(changes: list[tuple[int, str, int, tuple[int, ...]]]) -> list[MetadataImage]:
-    """Images one record apart, each sharing with the one before what has not changed."""
+    """Return images that are one record apart. Each shares its unchanged topics with the previous one."""
     images = [EMPTY_IMAGE]
     for number, kind, leader, replicas in changes:
         topics = dict(images[-1].topics_by_id)
@@ -124,7 +124,7 @@ def history(changes: list[tuple[int, str, int, tuple[int, ...]]]) -> list[Metada
 def test_skipping_images_gives_the_same_result_as_single_steps(
     changes: list[tuple[int, str, int, tuple[int, ...]]], node_id: int
 ) -> None:
-    """A snapshot, or images taken in together, must mean the same as record by record."""
+    """Applying a snapshot, or several images at once, must give the same result as applying each record."""
     images = history(changes)
     step, jump = Local({}), Local({})
     for old, new in itertools.pairwise(images):

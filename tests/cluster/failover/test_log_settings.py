@@ -1,4 +1,4 @@
-"""Every setting of a topic reaches its logs, and every value that is accepted is one that a log can have."""
+"""Every topic setting reaches the topic's logs, and the logs support every value that is accepted."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource
 from ottla.storage.log_config import LogConfig
 from tests.kraft.metadata.lab import Lab
 
-# Decided by the controller and the leader's state, not by the log.
+# These settings affect the controller and the leader's state, not the log.
 NOT_OF_THE_LOG = {"min.insync.replicas", "unclean.leader.election.enable"} | THROTTLED_REPLICAS_KEYS
 OTHER: dict[str, str] = {
     "cleanup.policy": "delete,compact",

@@ -38,7 +38,7 @@ def image(
     offset: int = -1,
     term_id: bytes = b"",
 ) -> MetadataImage:
-    """This broker, node 1, is registered; topic `t` has one partition, or is not there, and so has topic `other`."""
+    """Return an image with this broker, node 1. The topics `t` and `other` each have one partition or do not exist."""
     topics = [] if partition is None else [TopicImage("t", topic_id, {0: partition})]
     topics += [] if other is None else [TopicImage("other", UUID(int=9), {0: other})]
     broker = BrokerRegistration(node_id=1, broker_epoch=10, incarnation=UUID(int=1), listeners={}, fenced=False)
@@ -84,7 +84,7 @@ def leads(harness: Harness) -> bool:
 
 
 def test_no_role_is_taken_before_the_broker_is_registered() -> None:
-    """KIP-631: the image may be of its last life, in which it led."""
+    """KIP-631: the image may describe the broker's previous incarnation, which was the leader."""
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
         follower.metadata_changed(EMPTY_IMAGE, image(led_by(1, 1)))
@@ -134,7 +134,7 @@ def test_a_moved_or_deleted_replica_leaves_disk_and_memory() -> None:
 
 
 def test_a_log_deleted_while_the_node_was_down_is_removed() -> None:
-    """I8: its log lies in the folder that the namesake needs."""
+    """I8: the old log occupies the folder that a new topic with the same name needs."""
     on = disk()
 
     async def before(follower: MetadataFollower, harness: Harness) -> None:
@@ -159,7 +159,7 @@ def test_a_log_deleted_while_the_node_was_down_is_removed() -> None:
 
 @pytest.mark.parametrize("busy", ["making logs", "idle"])
 def test_a_role_ends_with_the_image_that_gives_it_to_another(busy: str) -> None:
-    """Row 13: a deposed leader that came back answered as one for as long as its disk made new topics."""
+    """Row 13: a deposed leader that came back kept acting as leader while it created the logs of new topics."""
     slow = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
@@ -233,7 +233,7 @@ def test_log_creation_is_retried_when_there_is_disk_space() -> None:
 
 
 def test_a_role_from_newer_metadata_is_not_restarted() -> None:
-    """Its leader epoch would begin again, with nothing known of followers that will not say it twice."""
+    """A restart would discard the followers' progress, which they do not report twice."""
     full = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
@@ -293,7 +293,7 @@ def test_a_setting_that_changes_while_the_log_is_made_is_not_forgotten() -> None
 
 
 def test_a_newly_eligible_replica_joins_without_another_ack() -> None:
-    """Its last acknowledgement may have come while it was still fenced; without news none follows."""
+    """The replica may have sent its last acknowledgement while fenced, and sends no other without new records."""
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
         harness.unfit.add(2)
@@ -316,7 +316,7 @@ async def _leads_in_term_a(follower: MetadataFollower, harness: Harness) -> None
 
 
 def test_a_log_is_kept_if_the_metadata_that_named_it_are_lost() -> None:
-    """Row 10: its topic may have been made by entries that the cluster does not have any more."""
+    """Row 10: the log's topic may have been created by metadata entries that the cluster has lost."""
     on = disk()
 
     async def after(follower: MetadataFollower, harness: Harness) -> None:
@@ -341,7 +341,7 @@ def test_metadata_may_also_be_lost_while_a_node_runs() -> None:
 
 
 def test_no_log_takes_records_before_its_metadata_position_is_durable() -> None:
-    """After a power loss the log would be taken for one that older metadata named, and that was deleted since."""
+    """Otherwise, after a power loss, the log would look like that of an older topic that has since been deleted."""
     on = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
@@ -365,7 +365,7 @@ def test_persisting_the_metadata_position_does_not_delay_a_leader() -> None:
         on.sync_seconds = (0.1, 0.1)
         took_s = []
         first = image(led_by(1, 1), offset=9, term_id=b"a")
-        # The second comes with a position that is written down already.
+        # The metadata position of the second image is already on disk.
         second = image(led_by(1, 1), other=led_by(1, 1), offset=9, term_id=b"a")
         for made, found in enumerate((first, second), start=1):
             began_s = loop.time()

@@ -25,7 +25,7 @@ GROUP = "g"
 
 
 class Lab:
-    """Tickets are numbers; `answers` has what each was told: a response, or the error."""
+    """Each request gets a numbered ticket. `answers` maps each ticket to its response or error."""
 
     def __init__(self, *, delay_ms: int = 0, seed: int = 1, **settings: Any) -> None:
         self.settings = GroupSettings(initial_rebalance_delay_ms=delay_ms, **settings)
@@ -66,24 +66,24 @@ class Lab:
             self.perform(step.kept())
 
     def tell(self, pending_reply: int, response: Any) -> None:
-        """The answer to a request goes out."""
+        """Record the response to a request."""
         assert pending_reply not in self.answers, "answered twice"
         self.answers[pending_reply] = response
 
     def keep_all(self) -> None:
-        """The log catches up."""
+        """Commit all held steps."""
         held, self.held = self.held, []
         for step in held:
             self._kept(step)
 
     def lose_all(self) -> None:
-        """The log is gone: another node leads."""
+        """Fail all held steps, as if another node had become the leader."""
         held, self.held = self.held, []
         for step in held:
             self.lose(step, NotCoordinatorError("gone"))
 
     def lose(self, step: GroupStep, error: OttlaError) -> None:
-        """A step whose records will not be kept."""
+        """Fail a step whose records will not be committed."""
         for pending_reply, _ in step.answers:
             self.tell(pending_reply, error)
         if step.lost is not None:
@@ -184,7 +184,7 @@ class Lab:
         return None if found is None else found.offset
 
     def sleep(self, ms: int) -> None:
-        """Time passes; what is due happens when it is due."""
+        """Advance the clock, and expire each deadline at its due time."""
         end = self.now_ms + ms
         while True:
             due = self.coordinator.next_deadline_ms(GROUP)
@@ -199,7 +199,7 @@ class Lab:
         self.now_ms = end
 
     def reload(self) -> "Lab":
-        """The next coordinator: it knows what the log has kept, through its bytes."""
+        """Return the next coordinator, loaded from the committed records after encoding and decoding them."""
         lab = Lab(seed=2)
         lab.settings = self.settings
         lab.coordinator = Coordinator(self.settings, random.Random(2))
@@ -213,11 +213,11 @@ class Lab:
         return lab
 
     def settled(self, *clients: str) -> tuple[int, list[str]]:
-        """A stable group of new members: the generation and their ids, the leader first."""
+        """Form a stable group of new members. Returns the generation and the member ids, the leader's first."""
         tickets = [self.join(client=client) for client in clients]
         for pending_reply in tickets[1:]:
             assert pending_reply not in self.answers
-        # The first one joined alone; it hears of the others and joins again.
+        # The first member joined alone, so it must rejoin after the others have arrived.
         ids = [self.answers[tickets[0]].member_id]
         if len(clients) > 1:
             again = self.join(ids[0])

@@ -28,14 +28,14 @@ LOAD_S = 0.1
 
 
 def image(**lives: int) -> MetadataImage:
-    """Topics by name, and which life of that name they are."""
+    """Return an image with these topics. Each value is the topic's `life`, which determines its id."""
     topics = {OFFSETS_TOPIC: TopicImage(OFFSETS_TOPIC, TOPIC_ID, ONE)}
     topics |= {name: TopicImage(name, topic_id(name, life), ONE) for name, life in lives.items()}
     return MetadataImage(topics_by_name=topics, topics_by_id={each.topic_id: each for each in topics.values()})
 
 
 class Node:
-    """The only broker, with the only partition of groups."""
+    """A single broker that leads the only partition of the offsets topic."""
 
     def __init__(self, partition: Partition | None = None) -> None:
         self.image = EMPTY_IMAGE
@@ -83,7 +83,7 @@ def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
 
 
 def test_a_coordinator_without_a_lease_lists_nothing() -> None:
-    """Row 13: others may have changed its groups by now, and deleted some."""
+    """Row 13: another coordinator may have changed or deleted its groups by now."""
 
     async def work(node: Node) -> None:
         assert len(node.all.shards()) == 1
@@ -94,7 +94,7 @@ def test_a_coordinator_without_a_lease_lists_nothing() -> None:
 
 
 def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
-    """Row 16. When the lease comes back and nobody was elected meanwhile, what was kept is still there."""
+    """Row 16. If the lease returns and no other leader was elected meanwhile, the appended records are still there."""
 
     async def work(node: Node) -> None:
         await node.commit("t", 7)
@@ -123,7 +123,7 @@ async def _refused(work: Awaitable[None]) -> bool:
 
 
 def test_deleting_a_topic_deletes_its_offsets() -> None:
-    """A new topic of that name would be read from where the old one was left."""
+    """Otherwise consumers would read a new topic of that name from the old topic's offsets."""
 
     async def work(node: Node) -> None:
         await node.commit("t", 1000)

@@ -45,7 +45,7 @@ def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
     for number in range(GAPS_MIN):
         for member_id in ("m", "n"):
             connections.record_request("a", "g", member_id, 1000 * number)
-    # It joins, and says nothing meanwhile.
+    # The member joins, and sends no heartbeats while it waits.
     connections.record_request("a", "g", "m")
     connections.record_request("a", "g", "m", 90_000)
     connections.record_request("a", "g", "m", 93_000)
@@ -113,7 +113,7 @@ def test_a_static_member_is_expected_back() -> None:
 
 
 def test_a_member_that_disconnects_during_join_misses_the_next_generation() -> None:
-    """Else the others would have a leader or a reader that is not there."""
+    """Otherwise the next generation would have a leader or a consumer that is gone."""
     lab = Lab()
     _, (first, second) = lab.settled("a", "b")
     waiting = lab.join(second, protocols=(("range", b"changed"),))

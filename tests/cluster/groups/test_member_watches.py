@@ -9,7 +9,7 @@ from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
 
 
 class Calls:
-    """A group whose members call `watch_member`, and the time of an event loop that passes at once."""
+    """A group whose members call `watch_member`, on an event loop with virtual time."""
 
     def __init__(self) -> None:
         self.harness = Harness({"t": 2})
@@ -24,11 +24,11 @@ class Calls:
         self.events[member_id] = self._open.enter_context(watching)
 
     def changed(self) -> None:
-        """Something was kept."""
+        """Report that a change of the group was committed."""
         self.members.group_changed(self.harness.coordinator, G)
 
     async def called(self) -> set[str]:
-        """Members that were called since the last time, as soon as there are some."""
+        """Wait for a notification. Returns the members that were notified since the last call."""
         waiting = [asyncio.create_task(each.wait()) for each in self.events.values()]
         await asyncio.wait(waiting, timeout=10, return_when=asyncio.FIRST_COMPLETED)
         for each in waiting:
@@ -36,7 +36,7 @@ class Calls:
         return self.called_now()
 
     def called_now(self) -> set[str]:
-        """The same, without waiting."""
+        """Like `called`, but without waiting."""
         found = {name for name, event in self.events.items() if event.is_set()}
         for name in found:
             self.events[name].clear()
@@ -72,7 +72,7 @@ def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
         await asyncio.sleep(0)
         await asyncio.sleep(0)
         assert not calls.called_now()
-        # Its heartbeat was decided upon before the change.
+        # The coordinator processed the member's heartbeat before the change.
         calls.members.heartbeat_answered(calls.harness.coordinator, G, "m1")
         assert await calls.called() == {"m1"}
 
@@ -80,7 +80,7 @@ def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
 
 
 def test_members_that_start_together_are_waited_for() -> None:
-    """Each of them would move partitions that the next one moves again."""
+    """Otherwise each new member would move partitions that the next one moves again."""
 
     async def work() -> None:
         calls = Calls()

@@ -26,7 +26,7 @@ VALUES = st.none() | st.builds(
     leader_epoch=st.integers(-1, 2**31 - 1),
     metadata=st.text(max_size=5),
     commit_timestamp=st.integers(0, 2**62),
-    # Of an older version, which knows no leader epoch.
+    # An expiry time requires an older record version, which has no leader epoch.
     expire_timestamp=st.sampled_from([-1, -1, 5]),
 )
 

@@ -19,7 +19,7 @@ def refused(lab: Lab, pending_reply: int) -> ErrorCode:
 
 
 def test_an_offset_is_visible_only_after_it_is_persisted() -> None:
-    """KAFKA-5600: what was shown once is never taken back."""
+    """KAFKA-5600: an offset that was visible is never rolled back."""
     lab = Lab()
     lab.commit(1)
     lab.keeps = False
@@ -57,7 +57,7 @@ def test_only_members_of_the_generation_commit(member: str, generation: int, cod
 
 
 def test_a_non_member_can_commit_only_to_an_empty_group() -> None:
-    """A generation says that there was a group; the code is Kafka's."""
+    """A commit with a generation implies that the group existed. The error code is the same as Kafka's."""
     lab = Lab()
     assert refused(lab, lab.commit(3, "somebody", 4)) == ErrorCode.GROUP_ID_NOT_FOUND
     assert lab.answers[lab.commit(3)] == 3
@@ -95,7 +95,7 @@ def test_only_an_empty_group_can_be_deleted_with_its_offsets() -> None:
 
 @pytest.mark.parametrize(("kind", "refused"), [("consumer", False), ("connect", True)])
 def test_offset_delete_requires_known_subscriptions(kind: str, refused: bool) -> None:
-    """Kafka's OffsetDelete: Connect's workers say nothing of topics."""
+    """Kafka's OffsetDelete: the metadata of Connect workers names no topics."""
     lab = Lab()
     with pytest.raises(GroupIdNotFoundError):
         lab.coordinator.check_delete_offsets(GROUP)
@@ -124,7 +124,7 @@ def test_offsets_outlive_their_group_by_the_retention_time() -> None:
 
 
 def test_a_group_without_members_or_offsets_expires_early() -> None:
-    """Tools that read without committing leave one behind each."""
+    """Each tool that reads without committing leaves such a group behind."""
     lab = Lab(offsets_retention_ms=DAY_MS)
     told = lab.answers[lab.join(told_first=True)]
     expire(lab)
@@ -155,7 +155,7 @@ def expire(lab: Lab) -> None:
 
 
 def test_an_offset_does_not_expire_while_it_is_recommitted() -> None:
-    """Its tombstone would come behind the new position in the log."""
+    """Otherwise its tombstone would follow the new offset in the log."""
     lab = Lab(offsets_retention_ms=60_000)
     lab.commit(1)
     lab.sleep(60_000)
@@ -170,7 +170,7 @@ def test_an_offset_does_not_expire_while_it_is_recommitted() -> None:
 
 
 def test_an_explicit_offset_expiry_survives_a_coordinator_change() -> None:
-    """retention_time_ms of OffsetCommit 2 to 4; Kafka keeps it in version 1 of the record, the only one that has it."""
+    """retention_time_ms of OffsetCommit 2 to 4. Kafka stores it in record version 1, the only one with this field."""
     lab = Lab(offsets_retention_ms=DAY_MS)
     lab.commit(9, expires_wall_ms=lab.wall_ms + 3 * DAY_MS)
     after = lab.reload()

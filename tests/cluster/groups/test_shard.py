@@ -28,7 +28,7 @@ from tests.storage.batches import NOW_MS
 SESSION_MS = 10_000
 OLD_CLIENT = MemberClient("old", "/127.0.0.1", knows_member_id_required=False)
 DELAY_S = 3
-"""How long an empty group waits for company."""
+"""How long an empty group waits for more members before its first rebalance."""
 WAITS_S = 300.0
 
 
@@ -89,7 +89,7 @@ def on_node(work: Callable[[Node], Awaitable[None]], **settings: Any) -> None:
 
 
 def test_a_join_to_an_empty_group_of_the_other_type_is_answered_in_time() -> None:
-    """The classic group begins when the end of the other is kept, and so do its deadlines."""
+    """The classic group and its deadlines start only when the deletion of the other group is committed."""
 
     async def work(node: Node) -> None:
         joined = await node.beat(first_heartbeat("m"))
@@ -118,7 +118,7 @@ def test_heartbeats_leave_no_deadlines_behind() -> None:
 
 
 def test_a_deadline_that_moves_earlier_is_met() -> None:
-    """The session was looked at first, and is long; the next rebalance is to end before it."""
+    """The timer is first set for the long session timeout, but the next rebalance must end earlier."""
 
     async def work(node: Node) -> None:
         first = await node.join(session_ms=20 * SESSION_MS)
@@ -150,7 +150,7 @@ def test_offsets_that_exceed_one_batch_can_be_stored_and_deleted() -> None:
 
 
 def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
-    """A code that may be retried would be, forever."""
+    """Clients would retry a retriable error forever."""
 
     async def work(node: Node) -> None:
         joined = await node.join()
@@ -168,7 +168,7 @@ def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
 
 
 def test_loading_yields_to_other_tasks() -> None:
-    """A partition that this node leads, too, would stand still meanwhile."""
+    """Otherwise the other partitions that this node leads would stall during the load."""
 
     async def work(node: Node) -> None:
         for _ in range(5):

@@ -73,7 +73,7 @@ def test_a_default_quota_applies_per_client() -> None:
 
 
 def test_a_users_quota_is_for_all_its_clients_together() -> None:
-    """Everybody is ANONYMOUS as long as nobody can say who it is."""
+    """Without authentication, every client is the user ANONYMOUS."""
     harness = Harness({((USER, "ANONYMOUS"),): RATE})
     assert harness.take(FREE, "a") == 0
     assert harness.take(1, "b") > 0
@@ -117,7 +117,7 @@ def test_a_changed_rate_holds_at_once() -> None:
 
 
 def test_the_quota_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Client ids are strangers' words."""
+    """Clients can choose any client id, so the number of ids is unbounded."""
     monkeypatch.setattr(module, "BUCKETS_MAX", 3)
     harness = of_client(None)
     for name in ("a", "b", "c"):

@@ -14,26 +14,26 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
 
 BEGIN_S = 1000.0
-"""Of a simulation."""
+"""The time at which a simulation starts."""
 PROMISED_S = 10.0
-"""By the proto."""
+"""The longest silence that the proto file allows."""
 
 
 class Rounds:
-    """Of the event loop."""
+    """Counts the iterations of the event loop."""
 
     def __init__(self) -> None:
         self.number = 0
 
     async def count(self) -> None:
-        """From now on."""
+        """Count from now until cancelled."""
         while True:
             self.number += 1
             await asyncio.sleep(0)
 
 
 class Idle:
-    """A consumer for whom nothing comes."""
+    """A consumer that never has records."""
 
     def __init__(self, rounds: Rounds) -> None:
         self._rounds = rounds
@@ -59,7 +59,7 @@ class Idle:
 
 
 class Client:
-    """The client's end. heard_s: when something came."""
+    """The client's end of the stream. heard_s: the times at which messages arrived."""
 
     def __init__(self, *, stays: bool = True) -> None:
         self.heard_s: list[float] = []
@@ -81,7 +81,7 @@ class Client:
 
 
 def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
-    """For 30 seconds; then all leave. stirs: there is news all the time, and it is none."""
+    """Serve the clients for 30 seconds, then disconnect them all. stirs: keep waking the consumers without records."""
     opened: list[Idle] = []
     rounds = Rounds()
 
@@ -118,7 +118,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
 
 
 def test_keepalives_arrive_within_the_promised_interval() -> None:
-    """Whatever happens at the node meanwhile."""
+    """Spurious wake-ups of the consumer do not postpone the keepalives."""
     client = Client()
     serve(client)
     assert len(client.heard_s) == 3
@@ -143,7 +143,7 @@ def test_an_idle_half_closed_stream_ends_without_keepalives() -> None:
 
 
 def test_thousands_of_simultaneous_leaves_yield_to_other_tasks() -> None:
-    """A proxy that ended took the nodes' leases with it."""
+    """When a proxy stopped, the flood of leaves used to cost the nodes their leases."""
     consumers = serve(*(Client() for _ in range(5 * A_ROUND)))
     in_a_round = Counter(each.left_in for each in consumers)
     assert sum(in_a_round.values()) == 5 * A_ROUND

@@ -33,7 +33,7 @@ def test_idle_time_earns_no_credit() -> None:
 
 @given(st.lists(st.tuples(st.integers(0, 3_000_000), st.floats(0, 0.2)), min_size=1))
 def test_only_the_first_response_may_exceed_the_rate(answers: list[tuple[int, float]]) -> None:
-    """`late_s`: how much later than due the answer is ready."""
+    """`late_s`: how long after its due time the response is ready."""
     pace, due_s, now_s, sent = FetchPace(RATE), 0.0, 0.0, 0
     for size, late_s in answers:
         now_s = max(now_s, due_s) + late_s

@@ -17,7 +17,7 @@ from ottla.v1 import log_pb2 as pb
 
 
 class Service:
-    """Says how much it was asked for."""
+    """A service whose ListOffsets returns the number of queries."""
 
     async def ListOffsets(self, request: pb.ListOffsetsRequest, _: object) -> int:  # noqa: N802
         return len(request.queries)
@@ -27,7 +27,7 @@ class Service:
 
 
 class Context:
-    """Keeps how the call was ended."""
+    """Records how the call was aborted."""
 
     code: grpc.StatusCode | None = None
     details = ""
@@ -63,7 +63,7 @@ def refusal(request: object) -> str:
 
 
 def test_strings_have_kafkas_length_limit() -> None:
-    """A group whose name was longer could not be written: struct.error, once a heartbeat."""
+    """A group with a longer name could not be encoded, so every heartbeat raised struct.error."""
     longest = "é" * (TEXT_BYTES_MAX // 2)
     member = groups_pb2.LeavingMember(member_id=longest)
     request = groups_pb2.LeaveGroupRequest(group_id=longest, members=[member])
@@ -100,7 +100,7 @@ def test_an_aborted_call_leaves_nothing_to_the_garbage_collector() -> None:
                 await abort(context, error)  # type: ignore[arg-type]
 
     class Keeping(Context):
-        """As gRPC's does."""
+        """Keeps the exception, as gRPC's context does."""
 
         error: grpc.aio.AbortError
 

@@ -126,6 +126,6 @@ class Gone:
 
 
 def test_aborting_after_the_client_left_cancels_the_handler() -> None:
-    """grpc.aio does not cancel a handler that was about to abort: an AssertionError a second later was logged."""
+    """grpc.aio does not cancel a handler that is about to abort. An AssertionError was logged a second later."""
     with pytest.raises(asyncio.CancelledError):
         asyncio.run(abort(Gone(), ottla.kraft.metadata.errors.InvalidRequestError("said")))  # type: ignore[arg-type]

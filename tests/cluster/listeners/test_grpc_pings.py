@@ -12,12 +12,12 @@ from ottla.local.ports import free_base_port
 
 INTERVAL = "grpc.http2.min_ping_interval_without_data_ms"
 FASTER = 50
-# gRPC throws a client out after some three seconds of that.
+# gRPC disconnects a client that pings too often after about three seconds.
 CALM_S = 5.0
 
 
 class _Idle(grpc.GenericRpcHandler):
-    """Takes a stream and says nothing."""
+    """Accepts a stream and sends nothing."""
 
     def service(self, _details: grpc.HandlerCallDetails) -> "grpc.RpcMethodHandler[bytes, bytes] | None":
         async def handle(_requests: object, _context: object) -> None:
@@ -28,7 +28,7 @@ class _Idle(grpc.GenericRpcHandler):
 
 @pytest.mark.extended
 def test_a_client_that_pings_as_often_as_it_may_is_not_thrown_out() -> None:
-    """With all times a fiftieth: a call on which nothing is said stays open for many pings."""
+    """With all intervals divided by 50, an idle call stays open through many pings."""
     allowed = int(dict(OPTIONS)[INTERVAL])
 
     async def run() -> None:

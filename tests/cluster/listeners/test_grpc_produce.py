@@ -50,7 +50,7 @@ async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError]
 
 
 def test_packing_many_records_does_not_block_the_loop() -> None:
-    """An honest client's 100,000 records held it for a second."""
+    """A legitimate request with 100,000 records used to block the loop for a second."""
     records = [pb.Record(value=b"%d" % number) for number in range(20_000)]
     [found], turns = asyncio.run(packed(pb.PartitionProduce(topic="t", records=records)))
     assert not isinstance(found, OttlaError)
@@ -59,7 +59,7 @@ def test_packing_many_records_does_not_block_the_loop() -> None:
 
 
 def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The loop waits for each thread that computes: for ten clients' it held up a node's others for half a second."""
+    """The loop competes with each busy thread. Packing for ten clients delayed all others by half a second."""
     computing, most = 0, 0
 
     async def in_thread(work: Callable[..., object], *details: object) -> object:
@@ -83,7 +83,7 @@ def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.Monk
 
 
 def test_rejecting_thousands_of_partitions_does_not_block_the_loop() -> None:
-    """Each takes ten microseconds to tell why, and needs no record for it."""
+    """Each error message takes ten microseconds to build, even for a partition without records."""
     empty = pb.PartitionProduce(topic="t", sequence=pb.ProducerSequence())
     found, turns = asyncio.run(packed(*[empty] * 10_000))
     assert {type(each) for each in found} == {InvalidRequestError}
@@ -91,7 +91,7 @@ def test_rejecting_thousands_of_partitions_does_not_block_the_loop() -> None:
 
 
 def test_each_of_many_partitions_gets_its_own_answer() -> None:
-    """They are taken in several steps."""
+    """The partitions are appended in several steps."""
     count = 2 * AT_ONCE_PARTITIONS + 1
     good, empty = [pb.Record(value=b"x")], pb.ProducerSequence()
     parts = [

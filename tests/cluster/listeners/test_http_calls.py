@@ -35,7 +35,7 @@ Answer = tuple[int, Mapping[str, str], bytes]
 
 
 class Publisher:
-    """Takes records, or whatever else a test needs."""
+    """A fake publisher that records its calls. A test can make them block or fail."""
 
     def __init__(self) -> None:
         self.got: list[tuple[Caller, pb.PublishRequest, float | None]] = []
@@ -117,7 +117,7 @@ def with_listener(use: Use, *, opened: bool = True, origins: AllowedOrigins | No
 
 
 def code(answer: Answer) -> tuple[int, str]:
-    """HTTP's status and Connect's."""
+    """Return the HTTP status and the Connect error code."""
     return answer[0], json.loads(answer[2])["code"]
 
 
@@ -154,7 +154,7 @@ def test_json_is_answered_by_json_and_protobuf_by_protobuf_over_one_connection()
     ],
 )
 def test_a_simple_cross_origin_request_cannot_publish(content_type: str | None) -> None:
-    """Browsers ask nobody before they post such a "simple" request to an address in their user's network."""
+    """Browsers post such a "simple" request without a preflight, even to an address in their user's network."""
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         headers = {"Origin": "https://evil.example"}
@@ -282,7 +282,7 @@ def test_the_caller_sets_the_deadline() -> None:
 
 
 def test_a_call_is_cancelled_when_its_client_leaves() -> None:
-    """A long poll would take records for nobody."""
+    """Otherwise a long poll would take records that no client receives."""
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         publisher.go_on.clear()
@@ -296,9 +296,9 @@ def test_a_call_is_cancelled_when_its_client_leaves() -> None:
 
 
 def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
-    """Records that nobody has got must go to somebody else."""
+    """Records that did not reach their client must go to another one."""
     lost = asyncio.Event()
-    # More than the sockets between them hold.
+    # Larger than the socket buffers between client and server.
     long = pb.PullResponse(records=[pb.ReceivedRecord(topic="x" * (32 << 20))])
 
     async def answer(_caller: Caller, _request: object, _left_s: float | None) -> Message:
@@ -424,7 +424,7 @@ def test_a_slow_sender_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_health_checks_are_answered_while_many_polls_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Neither long polls nor bodies that never come hide a node."""
+    """Neither long polls nor request bodies that never arrive block the health checks."""
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 8)
     monkeypatch.setattr(connect, "CALLS_MAX", 5)
 

@@ -42,5 +42,5 @@ def test_names_of_this_node_pass(host: str) -> None:
     ],
 )
 def test_foreign_host_names_are_rejected(host: str) -> None:
-    """DNS rebinding: a stranger's page has its own name point to this node."""
+    """DNS rebinding: an attacker's page makes its own host name resolve to this node."""
     assert not HOSTS.passes(host)

@@ -40,7 +40,7 @@ async def with_listener(use: Callable[[int], Awaitable[None]], host: str = "127.
 
 
 async def answers(port: int, sent: bytes) -> bytes:
-    """All that comes until the other end closes."""
+    """Send bytes, and return everything that arrives until the server closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     writer.write(sent)
     try:
@@ -50,7 +50,7 @@ async def answers(port: int, sent: bytes) -> bytes:
 
 
 async def one(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
-    """One answer with a length: its first line and its body."""
+    """Read one response with a Content-Length. Returns its status line and its body."""
     head = await reader.readuntil(b"\r\n\r\n")
     length = int(head.lower().partition(b"content-length: ")[2].partition(b"\r\n")[0])
     return head.partition(b"\r\n")[0], await reader.readexactly(length)
@@ -152,7 +152,7 @@ def test_a_bug_costs_one_connection_and_not_the_node(monkeypatch: pytest.MonkeyP
 def test_garbage_closes_only_its_own_connection(
     caplog: pytest.LogCaptureFixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Pieces of right requests in a wrong order, cut anywhere."""
+    """The input consists of fragments of valid requests in random order."""
     rng = random.Random(7)
     pieces = [
         b"GET", b"HEAD", b" ", b"/page", b" HTTP/1.1", b" HTTP/1.0", b"\r\n", b"\r\n\r\n", b"Host: a",

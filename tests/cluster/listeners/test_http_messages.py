@@ -106,7 +106,7 @@ def test_a_field_that_is_there_twice_is_a_mistake() -> None:
 
 
 def test_json_is_utf_8_and_nothing_else() -> None:
-    """Nobody has counted what is in it else."""
+    """The size check does not understand other encodings."""
     with pytest.raises(InvalidRequestError, match="not valid JSON"):
         JSON.read(pb.PublishRequest, '{"topic":"a"}'.encode("utf-16-le"))
 
@@ -130,7 +130,7 @@ def test_fields_are_counted_however_deep(monkeypatch: pytest.MonkeyPatch) -> Non
 
 
 def test_json_names_do_not_depend_on_the_locale() -> None:
-    """Protobuf derives them with C's `toupper`, which makes `ackid` of `ack_id` in a Turkish locale."""
+    """Protobuf derives the names with C's `toupper`, which turns `ack_id` into `ackid` in a Turkish locale."""
     file = FileDescriptorProto.FromString(pb.DESCRIPTOR.serialized_pb)
     names = {each.name: each.json_name for kind in file.message_type for each in kind.field if "_i" in each.name}
     assert names == {"ack_id": "ackId", "instance_id": "instanceId", "request_id": "requestId"}

@@ -21,11 +21,11 @@ from tests.cluster.services.test_fetch import leading
 VERSION = 7
 SOON_MS = 1
 LONG_S = 600.0
-"""Nobody waits for its end."""
+"""A wait that no test lets expire."""
 
 
 class Consumer:
-    """Asks one partition, as clients without sessions do unless told otherwise."""
+    """Fetches one partition, by default without a fetch session."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader, self._writer = reader, writer
@@ -34,7 +34,7 @@ class Consumer:
     def ask(
         self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
     ) -> None:
-        """Without waiting for the answer."""
+        """Send a fetch request without waiting for the response."""
         self._number += 1
         wanted = FetchPartition(partition=0, fetch_offset=offset, partition_max_bytes=1 << 20)
         request = FetchRequest(
@@ -49,7 +49,7 @@ class Consumer:
         self._writer.write(framed(1, VERSION, self._number, body, flexible=False))
 
     async def answer(self) -> FetchResponse:
-        """To the last question."""
+        """Read the response to the last request."""
         ((number, body),) = await answers(self._reader, 1)
         assert number == self._number
         return decode(FetchResponse, VERSION, False, memoryview(body))
@@ -57,13 +57,13 @@ class Consumer:
     async def poll(
         self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
     ) -> FetchResponse:
-        """Ask, and wait."""
+        """Send a fetch request and wait for the response."""
         self.ask(offset, wait_ms, session=session, named=named)
         return await self.answer()
 
 
 class Looks:
-    """Counts the requests that are looked into."""
+    """Counts the requests that are decoded, and so miss the fast path."""
 
     def __init__(self, listener: KafkaListener) -> None:
         self.count = 0
@@ -76,7 +76,7 @@ class Looks:
         return self._header(frame)
 
     def wait_long(self) -> None:
-        """From the next poll on."""
+        """Make the polls on the fast path wait for LONG_S, from the next one on."""
         (connection,) = self._listener._connections
         assert connection.quiet is not None
         connection.quiet.wait_s = LONG_S

@@ -13,52 +13,52 @@ from tests.cluster.listeners.test_kafka_connection import produce, with_listener
 
 
 class Waiting(ApiDispatcher):
-    """Begins produce requests; the test answers them."""
+    """A dispatcher that accepts produce requests and leaves it to the test to answer them."""
 
     def __init__(self) -> None:
         self.produce: Any = self
         self.slots: list[OrderedResponseSlot] = []
 
     def header(self, frame: memoryview) -> Any:
-        """As a produce request's."""
+        """Decode the header as that of a produce request."""
         return decode_request_header(frame, flexible=False)
 
     def handle_produce(
         self, _client: object, _header: object, _frame: object, slot: OrderedResponseSlot, _: object
     ) -> None:
-        """Keep the answer's place."""
+        """Save the slot for the response."""
         self.slots.append(slot)
 
 
 class Wire(asyncio.Transport):
-    """Keeps what each system call would write."""
+    """A transport that records what each system call would write."""
 
     def __init__(self) -> None:
         super().__init__()
         self.calls: list[bytes] = []
 
     def writelines(self, list_of_data: Iterable[Any]) -> None:
-        """One call."""
+        """Record one system call."""
         pieces = list(list_of_data)
         assert all(pieces), "asyncio of CPython 3.12 and later tries forever to send an empty one"
         self.calls.append(b"".join(pieces))
 
     def set_write_buffer_limits(self, high: int | None = None, low: int | None = None) -> None:
-        """Never full."""
+        """Do nothing: the buffer is never full."""
 
     def get_write_buffer_size(self) -> int:
-        """Everything goes out."""
+        """Return 0: everything is sent at once."""
         return 0
 
     def is_closing(self) -> bool:
-        """It stays."""
+        """The transport never closes."""
         return False
 
     def resume_reading(self) -> None:
-        """Nothing comes."""
+        """Do nothing: there is no socket to read from."""
 
     def close(self) -> None:
-        """Nobody is there."""
+        """Do nothing: there is no socket to close."""
 
 
 def framed(*answers: bytes) -> bytes:
@@ -66,7 +66,7 @@ def framed(*answers: bytes) -> bytes:
 
 
 def asked(listener: KafkaListener, count: int) -> tuple[Wire, list[OrderedResponseSlot]]:
-    """A connection on which so many requests have come, and the places of their answers."""
+    """Feed `count` requests to a new connection. Returns its transport and the response slots."""
     listener.dispatcher = dispatcher = Waiting()
     wire = Wire()
     connection = KafkaConnection(listener)
@@ -93,7 +93,7 @@ def test_the_acks_of_one_commit_are_sent_together_and_in_order() -> None:
 
 
 def test_records_at_the_end_of_an_answer_leave_nothing_that_could_not_be_sent() -> None:
-    """Old versions of Fetch have nothing behind the last records: the connection was never closed."""
+    """Old Fetch versions end with the records. The empty piece after them kept the connection from closing."""
 
     async def use(listener: KafkaListener) -> None:
         wire, (slot,) = asked(listener, 1)

@@ -136,7 +136,7 @@ async def answers(reader: asyncio.StreamReader, count: int) -> list[tuple[int, b
 
 
 def test_thousands_of_requests_in_one_portion_are_answered_in_their_order() -> None:
-    """Each is answered at once: a recursion for each would end the process."""
+    """Each request is answered at once, and recursing once per request would crash the process."""
 
     async def use(listener: KafkaListener) -> None:
         async with connected(listener) as (reader, writer):
@@ -336,7 +336,7 @@ def test_a_future_api_versions_request_is_answered_in_version_0() -> None:
         assert number == 6
         found = decode(ApiVersionsResponse, 3, True, memoryview(body))
         produced = next(each for each in found.api_keys if each.api_key == 0)
-        # From 0, although 3 is the first that is spoken (KAFKA-18659).
+        # The range starts at 0, although 3 is the oldest supported version (KAFKA-18659).
         assert (produced.min_version, produced.max_version) == (0, 11)
 
     asyncio.run(with_listener(use))
@@ -352,7 +352,7 @@ def test_connections_above_the_limit_are_rejected() -> None:
                 await answers(leaving, 1)
                 async with connected(listener) as (refused, _):
                     assert await refused.read() == b""
-            # The place of the one that has left is free once the listener has heard of it.
+            # The closed connection's slot is free once the listener has noticed the close.
             while True:
                 async with connected(listener) as (reader, writer):
                     writer.write(heartbeat(2))
@@ -397,7 +397,7 @@ def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
 
 
 def test_a_listener_that_closes_waits_for_no_answer() -> None:
-    """A request may wait for a minute for a controller; a node that stops does not wait with it."""
+    """A request may wait a minute for a controller, but a stopping node does not wait for that request."""
 
     async def run() -> None:
         begun = asyncio.Event()
@@ -457,7 +457,7 @@ def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: p
                 moved.clear()
 
         monkeypatch.setattr(listener.unsent, "update", watched)
-        # Connections have it from their listener.
+        # Accepted connections inherit the buffer size from the listening socket.
         listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         for reads in (True, False):
             with socket.socket() as client:

@@ -41,7 +41,7 @@ def client(version: int) -> Client:
 
 
 class HarnessClock(SetClock):
-    """The one of a harness of groups."""
+    """A clock that shows the time of a group harness."""
 
     def __init__(self, harness: Harness) -> None:
         super().__init__()
@@ -55,7 +55,7 @@ class HarnessClock(SetClock):
 
 
 class ListenerUnderTest:
-    """The adapters, and in place of all shards a coordinator that keeps everything at once."""
+    """The Kafka adapters, with one coordinator that commits immediately in place of all shards."""
 
     def __init__(self) -> None:
         self.harness = Harness({"t": 3})
@@ -74,7 +74,7 @@ class ListenerUnderTest:
         self.admin = KafkaGroupAdmin(handler, None, self)  # type: ignore[arg-type]
 
     def heartbeat_answered(self, _group_id: str, _member_id: str) -> None:
-        """Connections are not tried here."""
+        """Do nothing: these tests do not cover connections."""
 
     @property
     def image(self) -> MetadataImage:
@@ -175,7 +175,7 @@ def test_classic_describe_does_not_find_a_consumer_group() -> None:
 
 
 class EndedShard:
-    """Its leader epoch is over, and nobody has taken it away yet."""
+    """A shard whose leader epoch has ended, but which has not been removed yet."""
 
     def require_loaded(self) -> Coordinator:
         raise NotCoordinatorError("over")

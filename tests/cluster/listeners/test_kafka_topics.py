@@ -24,7 +24,7 @@ class _Name(str):
 
 
 def test_duplicate_names_are_found_in_one_pass() -> None:
-    """A request of 8 MiB has a million names: each compared with each other would take hours."""
+    """A request of 8 MiB can have a million names, and comparing them pairwise would take hours."""
     names = [_Name(f"t{number}") for number in (*range(COUNT), 0)]
     topics = tuple(CreatableTopic(name=name, num_partitions=0) for name in names)
     listener = KafkaTopics(cast("Any", None))

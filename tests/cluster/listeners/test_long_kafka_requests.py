@@ -82,7 +82,7 @@ def test_a_large_request_yields_to_other_tasks(members: int, turns: list[str]) -
 
 
 class Refuses:
-    """In place of what is asked: it waits for nothing, so that nobody else has a turn by it."""
+    """A stub for all services. It never suspends, so it gives no other task a turn."""
 
     async def change(self, _caller: object, _request: object, _seconds: float) -> object:
         raise InvalidRequestError("no")
@@ -191,8 +191,8 @@ def _looking_for_users(handler: Any) -> Awaitable[object]:
     ],
 )
 def test_rejecting_many_items_yields_to_other_tasks(ask: Any, times: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As if each took as long as one may. times: how often each is passed on its way, which is exact, so that a turn
-    more at one place does not hide that there is none at another.
+    """Every item uses up the yield budget. times: the number of passes over each item. The count is exact, so that an
+    extra yield in one place cannot hide a missing one in another.
     """
     monkeypatch.setattr(yield_budget, "HELD_S", -1.0)
     turns = 0

@@ -26,13 +26,13 @@ def batch(*values: bytes, first: int = 0, codec: Compression = Compression.GZIP)
 
 
 def rubbish(first: int, count: int) -> bytes:
-    """A right header and CRC around what is no record."""
+    """Return a batch with a valid header and CRC, but garbage instead of records."""
     header: BatchHeader = parse_header(batch(*[b"x"] * count, first=first, codec=Compression.NONE))
     return seal(header, b"\xff" * 7 * count)
 
 
 def read(plain: PlainRecords, data: bytes, offset: int, size: int, *, alone: bool = True) -> pb.PartitionFetched:
-    """One answer."""
+    """Return one fetch response."""
     message = pb.PartitionFetched()
 
     async def run() -> None:
@@ -45,7 +45,7 @@ def read(plain: PlainRecords, data: bytes, offset: int, size: int, *, alone: boo
 
 
 def read_all(plain: PlainRecords, data: bytes, size: int) -> list[pb.PartitionFetched]:
-    """Answer after answer, up to the end of the data."""
+    """Return the successive responses up to the end of the data."""
     answers = [read(plain, data, 0, size)]
     while answers[-1].next_offset < 1000:
         answers.append(read(plain, data, answers[-1].next_offset, size))

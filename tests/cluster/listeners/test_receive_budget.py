@@ -23,7 +23,7 @@ def test_above_the_limit_one_connection_reads_at_a_time() -> None:
     third.reading = budget.update(third, 20)
     assert (second.reading, third.reading) == (True, False)
     budget.update(second, 0)
-    # 110 bytes are still too many for all, and one must be able to end.
+    # 110 bytes still exceed the limit, but one connection must be able to finish its request.
     assert third.reading
     budget.update(first, 0)
     assert budget.held_bytes == 20

@@ -36,7 +36,7 @@ def test_sasl_requests_on_a_listener_without_authentication_get_an_error() -> No
 
 
 def test_acl_requests_report_that_security_is_disabled() -> None:
-    """User interfaces list them before anything else, and say "broker too old" when nobody answers."""
+    """Admin UIs list the ACLs first, and report "broker too old" if they get no response."""
 
     async def run() -> None:
         nothing: Any = None
@@ -51,7 +51,7 @@ def test_acl_requests_report_that_security_is_disabled() -> None:
 
 
 def test_a_transactional_producer_is_refused_for_good() -> None:
-    """Anything else is retriable to clients: they would hang until their time is over."""
+    """Clients retry any other error, so they would hang until their timeout."""
 
     async def run() -> None:
         nothing: Any = None

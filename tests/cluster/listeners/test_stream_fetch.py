@@ -29,7 +29,7 @@ QUIET = pb.StreamFetchResponse()
 
 
 class Call:
-    """The server's end of a call, played by the test. heard: what was written, and when."""
+    """A fake context for the server's end of a call. heard: the responses that were written, with their times."""
 
     def __init__(self) -> None:
         self.partition = leading()
@@ -42,7 +42,7 @@ class Call:
 
     @property
     def now_s(self) -> float:
-        """Since the call began."""
+        """The seconds since the call began."""
         return round(asyncio.get_running_loop().time() - self._began_s, 3)
 
     async def read(self) -> Any:
@@ -56,22 +56,22 @@ class Call:
         raise grpc.aio.AbortError
 
     def say(self, *topics: str, **more: Any) -> None:
-        """From the client."""
+        """Send a request from the client."""
         subscribe = [pb.FetchPartition(topic=each) for each in topics]
         self._messages.put_nowait(pb.StreamFetchRequest(subscribe=subscribe, credit_bytes=1, **more))
 
     def leave(self) -> None:
-        """The client ends its side."""
+        """Close the client's side of the stream."""
         self._messages.put_nowait(grpc.aio.EOF)
 
     def lookup(self, _topic: str, _index: int) -> Partition:
-        """As the broker does."""
+        """Find the partition like the broker, which requires a lease."""
         if not self.holds:
             raise NotLeaderOrFollowerError("no lease")
         return self.partition
 
     async def served(self, by: GrpcFetch | None = None) -> None:
-        """Until the server ends it."""
+        """Serve the call until the server ends it."""
         fetch = by or GrpcFetch(FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
         with suppress(grpc.aio.AbortError):
             await serve(fetch, ANYBODY, cast("Context", self))
@@ -93,7 +93,7 @@ def play(story: Callable[[Call], Awaitable[None]]) -> Call:
 
 
 def test_an_idle_call_gives_a_heartbeat_whatever_the_client_says() -> None:
-    """Proxies end it otherwise."""
+    """Otherwise proxies close the idle call."""
 
     async def story(call: Call) -> None:
         for _ in range(13):
@@ -131,7 +131,7 @@ def test_a_call_whose_subscriptions_have_all_ended_ends() -> None:
 
 
 def test_a_client_that_leaves_during_a_write_gets_the_whole_response() -> None:
-    """gRPC takes a write that is cut short for a bug, and says so in the log."""
+    """gRPC treats an interrupted write as a bug, and logs it."""
 
     class ReadsSlowly(Call):
         async def write(self, message: pb.StreamFetchResponse) -> None:
@@ -182,7 +182,7 @@ def test_a_client_can_resubscribe_long_after_unsubscribing() -> None:
 
 
 def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
-    """Heartbeats go on in between: 3,000 subscriptions cost a node its lease."""
+    """Broker heartbeats must run in between: 3,000 subscriptions once cost a node its lease."""
 
     async def run() -> list[int]:
         first = Call()

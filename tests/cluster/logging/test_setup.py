@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.timeouts import LIMIT_S
 
-# As grpc.aio tells what a handler has raised, and what it raises itself when an answer has nowhere to go.
+# Mimics how grpc.aio logs a handler's exception, and its own exception when the client of a response is gone.
 SAYS = """
 import logging
 from ottla.cluster.logging.setup import configure
@@ -58,7 +58,7 @@ warnings.warn("this is old", DeprecationWarning)
 
 
 def test_asyncio_and_python_warnings_are_logged_as_json() -> None:
-    """18 of 37 lines of a JSON log were plain text: a future that nobody had waited for."""
+    """An unawaited future once caused 18 of the 37 lines of a JSON log to be plain text."""
     said = subprocess.run(
         [sys.executable, "-W", "always", "-c", OTHERS], capture_output=True, text=True, timeout=LIMIT_S, check=True
     ).stderr

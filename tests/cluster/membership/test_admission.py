@@ -20,7 +20,7 @@ def _steps(members: Membership, join: JoinQuorum) -> tuple[list[ChangeKind], Mem
 
 
 def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes() -> None:
-    """KIP-853: a voter never changes its folder in one step, or what it had acknowledged would count on."""
+    """KIP-853: a voter never changes its folder in one step, or its old acknowledgements would still count."""
     kinds, after = _steps(MEMBERS, LOST)
     assert kinds == [ChangeKind.REMOVE_LOST, ChangeKind.ADD_LEARNER, ChangeKind.PROMOTE]
     assert after.find(3) == Member(3, "c:1", directory_id=b"3'")

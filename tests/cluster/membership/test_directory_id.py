@@ -20,7 +20,7 @@ def test_an_id_survives_and_every_disk_has_its_own() -> None:
 
 
 def test_a_damaged_id_is_not_replaced() -> None:
-    """A new one would say that the disk lost what it holds."""
+    """A new id would signal that the disk has lost its data."""
     on = disk()
     simulate(checkpoint.write(on, directory_id.FILE, b"short", directory_id.VERSION))
     with pytest.raises(UnreadableFileError, match=r"directory\.id holds 5 bytes"):

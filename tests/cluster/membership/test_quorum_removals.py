@@ -18,7 +18,7 @@ from tests.clocks import LoopSetClock
 def remove(
     node: int, alive: Collection[int], dead: Collection[int] = (), *, learners: tuple[int, ...] = ()
 ) -> list[MembershipChange]:
-    """Ask the leader, node 1, to remove a node; what it proposed. The dead were heard of a moment before."""
+    """Ask the leader, node 1, to remove a node, and return its proposals. Dead nodes answered until a moment ago."""
     proposed: list[MembershipChange] = []
 
     async def run() -> None:

@@ -49,7 +49,7 @@ LEADING = RaftStatus(
 
 
 class Node:
-    """Node 1, its driver, and the calls that it makes to others: they say who they are and answer nothing else."""
+    """Node 1 with a fake driver and network. The other nodes introduce themselves, but answer no other call."""
 
     def __init__(self, status: RaftStatus) -> None:
         self._status = status
@@ -65,22 +65,22 @@ class Node:
         return Peer(node_id, f"node{node_id}:9190")
 
     def status(self) -> RaftStatus:
-        """The driver's."""
+        """Stand in for the Raft driver's method."""
         return self._status
 
     async def propose_membership(self, change: MembershipChange) -> int:
-        """The driver's."""
+        """Stand in for the Raft driver's method."""
         self.changes.append(change)
         members = change.applied_to(Membership(self._status.members)).members
         self._status = replace(self._status, members=members)
         return 1
 
     async def transfer_leadership(self, target: int) -> None:
-        """The driver's."""
+        """Stand in for the Raft driver's method."""
         self.transfers.append(target)
 
     async def call(self, peer: Peer, method: str, _request: bytes, _timeout_s: float, _traffic: object = None) -> bytes:
-        """The network's."""
+        """Stand in for the peer network's method."""
         if method == INTRODUCE:
             directory_id = b"%d" % peer.node_id
             return msgspec.msgpack.encode(NodeIntroduction(peer.node_id, directory_id, "c", is_new=True, voters=()))
@@ -105,14 +105,14 @@ def test_the_leader_admits_a_node_and_takes_its_new_address() -> None:
 
 
 def test_a_non_leader_changes_nothing() -> None:
-    """R9: a change must be appended by the leader of a term that knows what is committed."""
+    """R9: only a leader that knows what is committed in its term may append a change."""
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5", forwarded=True)) == ErrorCode.NOT_CONTROLLER
     assert node.changes == []
 
 
 def test_a_request_is_forwarded_once() -> None:
-    """Two nodes that take each other for the leader would ask each other forever."""
+    """Otherwise two nodes that each consider the other the leader would forward a request forever."""
     node = Node(replace(LEADING, role=Role.FOLLOWER, leader_id=2, followers=()))
     assert node.serve(JoinQuorum(5, "node5:9190", directory_id=b"5")) == ErrorCode.BROKER_NOT_AVAILABLE
     assert node.calls == [2]

@@ -1,4 +1,4 @@
-"""kafka_exporter's names, small and large."""
+"""Metrics under kafka_exporter's names, for few and for many partitions."""
 
 import asyncio
 from uuid import UUID
@@ -41,7 +41,7 @@ def test_a_groups_lag_by_partition_and_in_sum() -> None:
 
 
 def test_thousands_of_partitions_are_reported_per_topic() -> None:
-    """The scrape must not be the outage, and the sums of the boards stay right."""
+    """A scrape must not cause an outage, and the sums in dashboards must stay correct."""
     found = text(facts(10_000))
     assert '\nkafka_topic_partition_current_offset{topic="t"} 100000\n' in found
     assert "\nkafka_topic_partition_under_replicated_partition 10000\n" in found

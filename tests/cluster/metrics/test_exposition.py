@@ -47,7 +47,7 @@ def test_excess_series_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_rendering_yields_to_other_tasks() -> None:
-    """10,000 series take 40 turns of the loop; in one they would hold up every client."""
+    """10,000 series take 40 loop iterations. Rendering them in one would delay every client."""
 
     async def run() -> None:
         turns = 0

@@ -20,7 +20,7 @@ from ottla.kraft.raft.status import RaftStatus
 
 
 def facts(*, is_controller: bool = False) -> NodeFacts:
-    """A node that leads one partition of two, which misses a replica."""
+    """Return the facts of a node that leads one of its two partitions, which is under-replicated."""
     counted, took = TopicCounters(), Durations()
     counted.records_in = 7
     took.add(10**6)
@@ -102,7 +102,7 @@ def test_both_spellings(spelling: MetricSpelling, lines: tuple[str, ...]) -> Non
 
 
 def test_the_active_controller_alone_counts_the_cluster() -> None:
-    """Boards sum over all nodes."""
+    """Dashboards sum over all nodes."""
     active = text(facts(is_controller=True), STRIMZI)
     other = text(facts(), STRIMZI)
     name = "\nkafka_controller_kafkacontroller_"

@@ -10,7 +10,7 @@ INTERVAL_S = 15.0
 
 
 class Scraped:
-    """Live nodes of a cluster, of which some are scraped, each at its own time in the interval, never punctually."""
+    """The live nodes of a cluster. Some are scraped, each at its own point in the interval, with jitter."""
 
     def __init__(self, seed: int, nodes: set[int], scraped: set[int]) -> None:
         self._rng = random.Random(seed)
@@ -20,11 +20,11 @@ class Scraped:
         self.scraped = scraped
 
     def stop(self, node: int) -> None:
-        """It is dead, and does not answer the others."""
+        """Kill a node, so that it no longer answers the other nodes."""
         del self._nodes[node]
 
     def interval(self) -> list[int]:
-        """Scrape each once. Returns which of them tell of the cluster."""
+        """Scrape each node in `scraped` once. Returns the nodes that report cluster-wide metrics."""
         self._number += 1
         times = {
             node: self._number * INTERVAL_S + self._offsets[node] + self._rng.uniform(0, 0.5)

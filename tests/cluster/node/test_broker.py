@@ -27,7 +27,7 @@ Work = Callable[[SimCluster], Awaitable[None]]
 
 
 def run(work: Work, nodes: int = 3) -> None:
-    """`work` on a cluster with one partition that all have in sync."""
+    """Run `work` on a cluster with one partition that is in sync on all nodes."""
 
     async def running() -> None:
         cluster = SimCluster(1, nodes)
@@ -76,7 +76,7 @@ def test_a_partition_is_served_under_the_lease_only() -> None:
 
 
 def test_a_node_asks_the_controller_before_it_says_that_a_topic_is_not_there() -> None:
-    """A topic that was made at one node was "unknown" at the next, and its first record refused."""
+    """A topic created through one node was "unknown" on another, which rejected its first record."""
 
     async def work(cluster: SimCluster) -> None:
         first = controller_id(cluster)
@@ -108,7 +108,7 @@ def test_the_error_names_the_missing_topic_or_partition() -> None:
 
 
 def test_a_topic_with_the_same_name_but_another_id_is_not_served() -> None:
-    """I8, KAFKA-12257: the image knows the new topic before its replica is made, the old one's may still be here."""
+    """I8, KAFKA-12257: the image has the new topic before its replica exists, and the old replica may remain."""
 
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, leader_id(cluster))
@@ -126,7 +126,7 @@ def test_a_topic_with_the_same_name_but_another_id_is_not_served() -> None:
 
 
 def test_a_leader_without_its_log_does_not_send_clients_to_itself() -> None:
-    """I9: they would come back forever."""
+    """I9: the clients would come back forever."""
 
     async def work(cluster: SimCluster) -> None:
         broker = broker_of(cluster, leader_id(cluster))
@@ -156,7 +156,7 @@ def test_only_a_live_incarnation_that_is_not_stopping_may_join_an_isr() -> None:
 
 
 def test_a_broker_that_leaves_leads_nothing_and_hands_the_quorum_over() -> None:
-    """KIP-841: what it led is led by others before it is gone; the quorum has a leader without an election timeout."""
+    """KIP-841: its partitions get new leaders before it stops, and so does the quorum, without an election timeout."""
 
     async def work(cluster: SimCluster) -> None:
         node_id = controller_id(cluster)
@@ -176,7 +176,7 @@ def test_a_broker_that_leaves_leads_nothing_and_hands_the_quorum_over() -> None:
 
 
 def test_the_last_live_node_does_not_transfer_quorum_leadership() -> None:
-    """A whole cluster that is stopped at once: the last one does not wait for an heir."""
+    """When a whole cluster is stopped at once, the last node does not wait for a successor."""
 
     async def work(cluster: SimCluster) -> None:
         last = broker_of(cluster, controller_id(cluster))
@@ -194,7 +194,7 @@ def test_the_last_live_node_does_not_transfer_quorum_leadership() -> None:
 
 
 def test_a_broker_acts_on_metadata_that_know_its_own_registration() -> None:
-    """KIP-631: what was true before it may be of its last life, in which it led."""
+    """KIP-631: earlier metadata may describe the broker's previous incarnation, which was the leader."""
 
     async def work(cluster: SimCluster) -> None:
         node = cluster.node(leader_id(cluster) or 0)
@@ -211,7 +211,7 @@ def test_a_broker_acts_on_metadata_that_know_its_own_registration() -> None:
 
 @pytest.mark.parametrize("peaceful", [True, False])
 def test_each_restart_is_a_new_incarnation_on_the_same_disk(peaceful: bool) -> None:
-    """KIP-903; KIP-966: the controller must be told how the last life ended, and that the disk is the one it knows."""
+    """KIP-903; KIP-966: the controller must learn whether the shutdown was clean, and that the disk is the same."""
 
     async def work(cluster: SimCluster) -> None:
         node = cluster.node(2)
@@ -252,7 +252,7 @@ def test_shutdown_saves_the_high_watermarks() -> None:
 
 
 def test_a_dead_controller_is_replaced_before_any_timeout() -> None:
-    """Promise 2 of DESIGN.md: its death is told to the quorum, and the next controller fences it at once."""
+    """Promise 2 of DESIGN.md: the quorum learns of the death, and the next controller fences the node at once."""
 
     async def work(cluster: SimCluster) -> None:
         loop = asyncio.get_running_loop()

@@ -12,7 +12,7 @@ from ottla.lab.sim_cluster import until
 
 
 class World:
-    """Node 1's network: node 2 is found as `probe` says; its streams wait forever, or refuse."""
+    """Node 1's fake network. Probes of node 2 return `probe`, and streams to it stay silent or are refused."""
 
     def __init__(self, probe: Probe) -> None:
         self.found = probe
@@ -25,14 +25,14 @@ class World:
         self.links.connect({1: "node1:9190", 2: "node2:9190"})
 
     async def probe(self, _peer: Peer, _timeout_s: float) -> Probe:
-        """The seam's."""
+        """Stand in for the peer network's method."""
         self.probes += 1
         await asyncio.sleep(0.001)
         return self.found
 
     @asynccontextmanager
     async def open_stream(self, _peer: Peer, _method: str) -> AsyncIterator[PeerStream]:
-        """The seam's."""
+        """Stand in for the peer network's method."""
         self.streams += 1
         if self.refusal:
             raise PeerRefusedError(self.refusal)
@@ -43,10 +43,10 @@ class _Silent:
     peer_id = 2
 
     async def send(self, _frame: bytes) -> None:
-        """Taken."""
+        """Discard the frame."""
 
     async def receive(self) -> bytes:
-        """Never."""
+        """Never return a frame."""
         await asyncio.sleep(3600)
         raise PeerGoneError("at last")
 
@@ -72,7 +72,7 @@ def test_a_peer_that_does_not_listen_is_dead() -> None:
 
 
 def test_a_silent_peer_is_not_declared_dead() -> None:
-    """A paused or cut off peer has its lease; to call it dead would fence brokers on every hiccup of the network."""
+    """A paused or cut-off peer still has its lease. Declaring it dead would fence brokers on every network glitch."""
 
     async def work(world: World) -> None:
         await until(lambda: world.probes > 5, 10.0, "several probes")
@@ -83,7 +83,7 @@ def test_a_silent_peer_is_not_declared_dead() -> None:
 
 
 def test_a_peer_that_responds_is_alive() -> None:
-    """Whatever the last probe found: a restarted peer calls before it is probed again."""
+    """This overrides the last probe, because a restarted peer calls before it is probed again."""
 
     async def work(world: World) -> None:
         await until(lambda: world.links.dead, 1.0, "the word")

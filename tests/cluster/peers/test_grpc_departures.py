@@ -12,7 +12,7 @@ class Something:
 
 
 def test_a_cancelled_call_leaves_no_reference_cycles() -> None:
-    """When thousands leave at once, everybody would wait for it."""
+    """When thousands of callers disconnect at once, all others would wait for the garbage collector."""
     made: list[weakref.ref[Something]] = []
 
     async def wait_forever() -> None:

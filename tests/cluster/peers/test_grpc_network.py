@@ -21,7 +21,7 @@ pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class _Silent:
-    """Takes streams and says nothing; fails every call."""
+    """Accepts streams but sends nothing, and fails every call."""
 
     async def call(self, source: int, method: str, request: bytes) -> bytes:
         raise PeerGoneError(f"{method} from {source}: {len(request)} bytes")
@@ -36,7 +36,7 @@ class _Silent:
 
 @asynccontextmanager
 async def two_nodes(service: PeerService) -> AsyncIterator[tuple[GrpcPeerNetwork, Peer]]:
-    """The way of one node, and the other, which offers the service."""
+    """Yield the network of node 1, and the peer, node 2, that offers the service."""
     port = free_base_port(1, random.Random())
     peer = Peer(2, f"127.0.0.1:{port}")
     there = GrpcPeerNetwork(2, peer.address, lambda: "c")
@@ -69,7 +69,7 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
 
 
 def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
-    """grpc.aio cancels what is open on a channel that is closed; the reader's task must hear of it, not end."""
+    """grpc.aio cancels the open calls of a closed channel. The reading task must get an error, not be cancelled."""
 
     async def run() -> None:
         async with two_nodes(_Silent()) as (here, peer):
@@ -99,7 +99,7 @@ def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
 
 
 def test_the_largest_batch_passes_between_nodes() -> None:
-    """Where it did not, the stream broke again and again, and with it all partitions that it carries."""
+    """A batch that did not fit broke the stream repeatedly, which stalled all partitions on that stream."""
     frame = bytes(MAX_BATCH_BYTES + FRAME_BYTES)
 
     class Echo(_Silent):
@@ -120,7 +120,7 @@ def test_the_largest_batch_passes_between_nodes() -> None:
 
 
 def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> None:
-    """Row 15, without a network to cut: what it was told, at both ends."""
+    """Row 15, without cutting a network: checks the TCP_USER_TIMEOUT of the sockets at both ends."""
 
     async def run() -> None:
         async with two_nodes(_Silent()) as (here, peer):
@@ -133,7 +133,7 @@ def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> Non
 
 
 def unconfirmed_ms(port: int) -> Iterator[int]:
-    """How long each of this process's connections from or to a port may wait for the other end."""
+    """Yield the TCP_USER_TIMEOUT of each of this process's connections from or to a port."""
     for descriptor in os.listdir("/proc/self/fd"):
         try:
             if not Path(f"/proc/self/fd/{descriptor}").is_socket():

@@ -11,7 +11,7 @@ def test_the_right_node_of_the_same_or_a_not_yet_known_cluster_is_welcome(ours: 
 
 
 def test_a_call_addressed_to_another_node_is_rejected() -> None:
-    """An address that meanwhile belongs to somebody else must not get the old one's messages."""
+    """A node that has taken over an address must not get the messages for its previous owner."""
     refusal = check_greeting(Greeting(2, 3, "c"), 1, "c")
     assert refusal is not None
     assert "this is node 1, but node 2 expected node 3" in refusal

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 
 
 class Echo:
-    """Sends everything back, and notes how it came."""
+    """Echoes everything, and records the type and the peer address of each stream."""
 
     def __init__(self) -> None:
         self.kinds: dict[str, type] = {}
@@ -51,7 +51,7 @@ async def echoed(network: NodeNetwork, peer: Peer, method: str) -> bytes:
 
 @asynccontextmanager
 async def two_nodes(service: Echo) -> AsyncIterator[tuple[NodeNetwork, Peer]]:
-    """The way of one node, and the other, which offers the service."""
+    """Yield the network of node 1, and the peer, node 2, that offers the service."""
     peer = Peer(2, f"{HOST}:{free_base_port(1, random.Random())}")
     there = NodeNetwork(2, peer.address, lambda: "c")
     here = NodeNetwork(1, f"{HOST}:0", lambda: "c", advertised="node1:9190")
@@ -138,7 +138,7 @@ def test_a_node_of_another_cluster_is_refused() -> None:
 
 
 def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> None:
-    """It broke the stream of all requests, and was sent again until its deadline."""
+    """Such a request used to break the stream that all requests share, and was resent until its deadline."""
 
     async def run() -> None:
         async with two_nodes(Echo()) as (here, peer), asyncio.TaskGroup() as tasks:

@@ -25,7 +25,7 @@ class _NeverOpened(AbstractAsyncContextManager[PeerStream]):
 
 
 class _Dying:
-    """A process in the middle of its death: it takes one more connection, on which nothing is ever said."""
+    """A dying process: it accepts one more connection, but never sends anything on it."""
 
     def __init__(self) -> None:
         self.probes = 0
@@ -72,7 +72,7 @@ def test_a_peer_that_dies_while_a_stream_is_opened_is_told_at_once() -> None:
 
 
 class _Silent(AbstractAsyncContextManager[PeerStream]):
-    """A stream that stands, and on which nothing comes."""
+    """An open stream on which nothing arrives."""
 
     peer_id = 2
 
@@ -115,7 +115,7 @@ class _Asked(_Dying):
 
 @asynccontextmanager
 async def _linked(network: _Asked) -> AsyncIterator[RaftLinks]:
-    """Links to one peer, over which a stream stands."""
+    """Yield the links to one peer, with an open stream."""
     links = RaftLinks(network, 1, random.Random(1))
     links.connect({2: "b:1"})
     async with asyncio.TaskGroup() as tasks:
@@ -127,7 +127,7 @@ async def _linked(network: _Asked) -> AsyncIterator[RaftLinks]:
 
 
 def _broken_after_asking(network: _Asked, listens: Probe) -> tuple[frozenset[int], frozenset[int]]:
-    """Right after the peer was asked, and when a doubt is over."""
+    """Return the broken links right after the peer was pinged, and again after DOUBT_S."""
 
     async def run() -> tuple[frozenset[int], frozenset[int]]:
         async with _linked(network) as links:
@@ -154,13 +154,13 @@ def _broken_after_asking(network: _Asked, listens: Probe) -> tuple[frozenset[int
 def test_a_peer_that_ignores_a_probe_is_suspected(
     answers_s: float | None, listens: Probe, at_once: AbstractSet[int], later: AbstractSet[int]
 ) -> None:
-    """A dying process may still be connected to, and a busy one may be slow: only a break is a reason for doubt."""
+    """A dying process may still accept connections, and a busy one may be slow. Only a broken connection is suspect."""
     found = _broken_after_asking(_Asked(answers_s), listens)
     assert found == (frozenset(at_once), frozenset(later))
 
 
 class _Breaking(_Asked):
-    """Its connection breaks a moment after it was asked."""
+    """A peer whose connection breaks a moment after it is pinged."""
 
     def __init__(self) -> None:
         super().__init__(None)
@@ -173,7 +173,7 @@ class _Breaking(_Asked):
 
 
 def test_concurrent_probes_wait_for_the_same_heartbeat() -> None:
-    """A producer and a consumer see their leader die at the same moment: the second was told that it leads."""
+    """A producer and a consumer saw their leader die at the same time, and the second was told that it still led."""
 
     async def run() -> None:
         network = _Breaking()
@@ -189,7 +189,7 @@ def test_concurrent_probes_wait_for_the_same_heartbeat() -> None:
 
 
 def test_an_earlier_message_does_not_count_as_a_heartbeat() -> None:
-    """It was asked for somebody else, and died a moment later: a librdkafka client was told that it leads."""
+    """A leader died just after it was pinged for another client, and a librdkafka client was told that it still led."""
 
     async def run() -> None:
         network = _Asked(0.001)
@@ -243,7 +243,7 @@ class _Counting(_Asked):
 
 
 def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dials() -> None:
-    """Row 15: after a cut in which nothing was sent on it, it stands on one side only."""
+    """Row 15: after a network partition during which it was idle, the link is open on one side only."""
 
     async def run() -> None:
         network = _Counting()

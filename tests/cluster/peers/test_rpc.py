@@ -17,7 +17,7 @@ HALVE: RpcMethod[int, int] = RpcMethod(METHOD, int, int, TrafficClass.CLIENTS)
 
 
 class Halving:
-    """Knows the half of an even number."""
+    """Halves even numbers and rejects odd ones."""
 
     async def handle_rpc(self, question: int) -> int:
         if question % 2:
@@ -44,13 +44,13 @@ class Wires:
 
 @pytest.fixture
 def wires() -> Wires:
-    """Of nodes 1 and 2."""
+    """Return the network between nodes 1 and 2."""
     return Wires()
 
 
 @pytest.fixture
 def endpoint(wires: Wires) -> RpcEndpoint[int, int]:
-    """That of node 1."""
+    """Register the RPC on both nodes, and return the endpoint of node 1."""
     network: Any = wires
     for node_id in (1, 2):
         wires.nodes[node_id] = PeerRpc(node_id, network, network)
@@ -87,7 +87,7 @@ def test_an_invalid_request_is_refused(endpoint: RpcEndpoint[int, int]) -> None:
 
 
 class Targets:
-    """Names these nodes, one at each attempt."""
+    """Returns these nodes as the target, one for each attempt."""
 
     def __init__(self, *nodes: int) -> None:
         self.nodes = list(nodes)

@@ -10,7 +10,7 @@ from ottla.cluster.peers.tcp_streams import TcpStream
 
 
 class RecordingTransport(asyncio.Transport):
-    """Records what is written at a time."""
+    """Records each write."""
 
     def __init__(self) -> None:
         super().__init__()

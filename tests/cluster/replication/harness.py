@@ -1,4 +1,4 @@
-"""A replica manager of node 1 on a simulated disk, whose peers are the test itself."""
+"""A replica manager of node 1 on a simulated disk. The test plays its peers."""
 
 import asyncio
 import random
@@ -55,7 +55,7 @@ class Harness:
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, _method: str) -> AsyncIterator[PeerStream]:
-        """The seam's: the leader's side is in `streams`."""
+        """Stand in for the peer network's method. The leader's end of the stream goes into `streams`."""
         self.streams[peer.node_id], here = pipes()
         yield here
 
@@ -78,7 +78,7 @@ class Harness:
         return self.manager.partitions[T0]
 
     async def hears(self, leader: int) -> FollowerFrame:
-        """The next frame that a leader gets from here and that is more than a greeting."""
+        """Return the next frame that this node sends to a leader, skipping greetings."""
         await until(lambda: leader in self.streams, 5.0, f"a stream to node {leader}")
         while True:
             async with asyncio.timeout(5.0):

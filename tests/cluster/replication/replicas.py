@@ -66,7 +66,7 @@ def flush(partition: Partition) -> None:
 
 
 def quota(node_id: int = 1) -> ReplicationQuota:
-    """One that slows nobody yet, on the loop's time."""
+    """Return a quota that throttles nothing yet and uses the event loop's time."""
     return ReplicationQuota(node_id, LoopSetClock())
 
 
@@ -100,7 +100,7 @@ def pipes() -> tuple[Pipe, Pipe]:
 
 
 class Led:
-    """The partitions of a leader, and what its sessions have said of their followers."""
+    """The partitions of a leader, and those whose followers its sessions have reported as caught up or stuck."""
 
     def __init__(self, *leaders: Partition) -> None:
         self.partitions = {each.identity: each for each in leaders}

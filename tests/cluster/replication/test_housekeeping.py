@@ -33,13 +33,13 @@ def keeper(*partitions: Partition, now_ms: int = NOW_MS) -> tuple[Housekeeping, 
 
 
 async def look_after(harness: Housekeeping) -> None:
-    """All that is done now and then, once."""
+    """Run retention and compaction once."""
     await harness.apply_retention()
     await harness.compact()
 
 
 def filled(index: int = 0, **config: Any) -> Partition:
-    """Ten batches, the same three keys over and over, one segment each, all committed."""
+    """Return a partition with ten committed batches, one in each segment, that cycle through three keys."""
     partition = replica(1, index)
     partition.log.reconfigure(LogConfig(segment_bytes=64, **config))
     lead(partition, 1, isr=(1,), min_isr=1)
@@ -69,7 +69,7 @@ def test_old_segments_are_deleted() -> None:
 
 
 def test_with_a_wrong_clock_only_size_counts() -> None:
-    """Row 48: nothing goes for its age, be it a record, a tombstone or a producer."""
+    """Row 48: no record, tombstone or producer is removed because of its age."""
     old = filled(retention_ms=HOUR_MS)
     large = filled(1, retention_bytes=200)
     compacted = filled(2, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
@@ -90,7 +90,7 @@ def test_a_compacted_topic_keeps_the_newest_of_each_key() -> None:
 
 @pytest.mark.parametrize("policy", ["delete", "compact"])
 def test_uncommitted_records_are_left_alone(policy: str) -> None:
-    """I6: a follower may still need it, and the record that it stands for may be cut away again."""
+    """I6: a follower may still need such a record, and a record that supersedes an older one may yet be truncated."""
     partition = filled(cleanup_policy=policy, min_cleanable_dirty_ratio=0.0, retention_ms=HOUR_MS)
     partition.role.high_watermark = 3
     harness, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
@@ -129,7 +129,7 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
 
 
 def test_retention_does_not_wait_for_a_long_compaction() -> None:
-    """Row 35: it may take minutes."""
+    """Row 35: a compaction may take minutes."""
     large, old = filled(0, cleanup_policy="compact"), filled(1, retention_ms=HOUR_MS)
 
     async def compact(**_: int) -> CompactionResult:

@@ -16,7 +16,7 @@ Answer = ErrorCode | None
 
 
 class Controller:
-    """Answers by the book: an error code, or None for silence."""
+    """A controller with scripted responses: an error code, or None for no response."""
 
     def __init__(self, *answers: Answer) -> None:
         self.answers = list(answers)
@@ -35,7 +35,7 @@ class Controller:
 
 
 def after(controller: Controller, asked: int, check: Callable[[Partition], None]) -> None:
-    """Node 1 leads alone, node 2 has caught up; look when the controller was asked so often."""
+    """Let node 2 catch up with node 1, the only ISR member. Call `check` after `asked` proposals."""
 
     async def run() -> None:
         partition = replica(1)
@@ -74,7 +74,7 @@ def test_an_unanswered_proposal_is_retried() -> None:
 
 
 def test_a_proposal_stays_in_flight_after_an_ambiguous_error() -> None:
-    """These answers may mean that an earlier sending was taken."""
+    """These errors may mean that an earlier attempt was accepted."""
     for code in (ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.NOT_CONTROLLER):
         after(Controller(code), 1, lambda partition: _in_flight(partition, True))
 
@@ -83,7 +83,7 @@ def test_a_proposal_stays_in_flight_after_an_ambiguous_error() -> None:
     "code", [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_CONTROLLER]
 )
 def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCode) -> None:
-    """They may be a change that is never committed: then nothing else would ever end what is in flight."""
+    """The controller's newer state may never be committed, and then only a retry can end the proposal in flight."""
 
     async def run() -> None:
         controller = Controller(code)
@@ -113,7 +113,7 @@ def test_a_definite_rejection_of_the_only_attempt_ends_a_proposal() -> None:
 
 
 def test_a_proposal_rejected_after_a_timeout_is_withdrawn() -> None:
-    """The first sending may still be on its way: only a newer partition epoch makes it come too late."""
+    """The first attempt may still be in transit, and only a newer partition epoch invalidates it."""
     controller = Controller(None, ErrorCode.INELIGIBLE_REPLICA)
 
     def check(partition: Partition) -> None:
@@ -146,7 +146,7 @@ def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
 
 
 def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it() -> None:
-    """The controller goes through thousands of partitions, and most of them have nothing to wait for."""
+    """The controller has to process thousands of partitions, and most of them have no records waiting."""
 
     async def run() -> None:
         controller = Controller()
@@ -171,7 +171,7 @@ def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it()
 
 @pytest.mark.extended
 def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> None:
-    """Row 36: a broker is refused with all of its replicas, and who asks for them without end does nothing else."""
+    """Row 36: all replicas of a broker are rejected together, and retrying them all would keep the leader busy."""
 
     async def run() -> None:
         controller = Controller(*[ErrorCode.INELIGIBLE_REPLICA] * 20_000)
@@ -200,7 +200,7 @@ def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> No
 
 
 def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> None:
-    """It may be assigned here again at once, and its follower says only once that it has caught up."""
+    """The partition may be reassigned here at once, and its follower reports only once that it has caught up."""
 
     async def run() -> None:
         controller = Controller(ErrorCode.INELIGIBLE_REPLICA)

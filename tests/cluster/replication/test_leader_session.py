@@ -24,7 +24,7 @@ def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0
 
 
 def test_a_caught_up_follower_is_reported() -> None:
-    """Joining the ISR begins here."""
+    """This is the first step of joining the ISR."""
 
     async def run() -> None:
         leader = replica(1)
@@ -42,7 +42,7 @@ def test_a_caught_up_follower_is_reported() -> None:
 
 
 def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() -> None:
-    """A5: bounded by bytes, whatever the log holds."""
+    """A5: the data in flight is bounded in bytes, however large the log is."""
 
     async def run() -> None:
         leader = replica(1)
@@ -77,7 +77,7 @@ def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() 
     ],
 )
 def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Subscribe, code: ErrorCode) -> None:
-    """KIP-320. A log that was emptied further on than the leader's ends has no epoch to compare."""
+    """KIP-320. An empty log that starts beyond the leader's log end has no epoch to compare."""
 
     async def run() -> None:
         leader = replica(1)
@@ -95,7 +95,7 @@ def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Subscrib
 
 
 async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") -> None:
-    """A leader of epoch 1 with one record, which node 2 has not, subscribed and greeted; then `work`."""
+    """Run `work` after node 2 has subscribed to a leader in epoch 1, which has one record that node 2 lacks."""
     leader = replica(1)
     state = lead(leader, 1, min_isr=1)
     append(leader, b"a")
@@ -112,7 +112,7 @@ async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") 
 
 
 def test_only_what_a_follower_has_synced_counts() -> None:
-    """S5: neither what it has appended nor what it held, unsynced, when it subscribed."""
+    """S5: unsynced records do not count, whether the follower just appended them or had them when it subscribed."""
 
     async def work(state: LeaderState, leader: Partition, here: Pipe) -> None:
         await here.send(encode(FollowerFrame(acks=[ReplicaAck(1, 1, 0)])))
@@ -130,7 +130,7 @@ def test_only_what_a_follower_has_synced_counts() -> None:
 
 
 def test_acks_of_the_last_epoch_do_not_count_in_this_one() -> None:
-    """KIP-320: since then the follower may have cut its log; it must subscribe in the new epoch first."""
+    """KIP-320: the follower may have truncated its log since then, so it must first subscribe in the new epoch."""
 
     async def work(_: LeaderState, leader: Partition, here: Pipe) -> None:
         state = lead(leader, 2, min_isr=1)
@@ -142,7 +142,7 @@ def test_acks_of_the_last_epoch_do_not_count_in_this_one() -> None:
 
 
 def test_a_new_epoch_ends_the_subscriptions_of_the_last() -> None:
-    """KIP-320: whether the logs agree has not been asked in it."""
+    """KIP-320: the logs have not been checked for divergence in the new epoch."""
 
     async def work(_: LeaderState, leader: Partition, here: Pipe) -> None:
         lead(leader, 2, min_isr=1)

@@ -57,7 +57,7 @@ def test_epochs_are_compared_as_kip_320_says() -> None:
 
 
 def test_a_leader_epoch_is_in_the_log_before_its_first_record() -> None:
-    """KIP-101: a follower that asks for it must not be told of an older one."""
+    """KIP-101: a follower that asks for this epoch must not get an older one."""
     partition = replica(1)
     lead(partition, 3)
     assert partition.log.latest_epoch == 3
@@ -102,7 +102,7 @@ def test_another_epoch_never_completes_a_wait(again: bool) -> None:
 
 
 def test_a_wait_must_begin_in_the_epoch_of_its_append() -> None:
-    """KAFKA-20634: the high watermark of this epoch says nothing of what the last one appended."""
+    """KAFKA-20634: the high watermark of this epoch says nothing about the appends of the previous one."""
 
     async def run() -> None:
         partition = replica(1)
@@ -119,7 +119,7 @@ def test_a_wait_must_begin_in_the_epoch_of_its_append() -> None:
 
 
 def test_a_change_of_roles_keeps_the_high_watermark() -> None:
-    """No more is committed by it (I6), and nothing is committed no longer."""
+    """A role change neither commits more records (I6) nor uncommits any."""
     partition = replica(1)
     lead(partition, 1)
     append(partition, b"a")
@@ -147,7 +147,7 @@ def test_truncated_records_are_not_reported_as_committed() -> None:
 
 
 def test_an_append_after_idle_time_does_not_make_followers_lag() -> None:
-    """After a silence a follower must not be called lagging because of records that it cannot have yet."""
+    """After an idle period, a follower must not count as lagging because of records that it cannot have yet."""
     partition = replica(1)
     state = lead(partition, 1)
     ack(partition, 0)
@@ -156,7 +156,7 @@ def test_an_append_after_idle_time_does_not_make_followers_lag() -> None:
 
 
 def test_the_reserve_of_the_disk_is_left_to_the_metadata() -> None:
-    """S7: neither producers nor leaders may fill it."""
+    """S7: neither produced nor replicated records may use up the reserve."""
     guard = DiskGuard(disk())
     partition = replica(1, guard=guard)
     lead(partition, 1)
@@ -242,7 +242,7 @@ def test_an_io_error_ends_the_leadership_and_is_told_once() -> None:
 
 
 def test_a_full_disk_is_no_reason_to_go_offline() -> None:
-    """S7: refused, retriable, until there is room; reads go on."""
+    """S7: appends fail with a retriable error until there is space, and reads continue."""
     full = disk()
     guard = DiskGuard(full, reserve_bytes=0)
     partition = replica(1, on=full, guard=guard)
@@ -260,7 +260,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
 
 
 def test_a_batch_rejected_for_too_few_replicas_is_not_overtaken() -> None:
-    """A new producer has two batches on their way while the ISR shrinks and grows again."""
+    """A new producer has two batches in flight while the ISR shrinks and grows again."""
     partition = replica(1)
     lead(partition, 1, isr=(1,))
     first, second = (batch(producer_id=7, base_sequence=number) for number in (0, 1))

@@ -11,7 +11,7 @@ EPOCHS = {2: 20, 3: 30}
 
 
 def leader(*, isr: Iterable[int] = (1, 2, 3), end: int = 0, high_watermark: int = 0, min_isr: int = 2) -> LeaderState:
-    """Node 1 leads replicas 1, 2, 3; its log ends, durably, at `end`."""
+    """Return the state of node 1 as the leader of replicas 1, 2 and 3. Its log is flushed and ends at `end`."""
     return LeaderState.elected(
         node_id=1,
         leader_epoch=5,
@@ -71,7 +71,7 @@ def test_bytes_that_the_leader_has_not_synced_do_not_count() -> None:
 
 
 def test_the_high_watermark_never_goes_back() -> None:
-    """A new leader's may be ahead of what its followers have told it so far."""
+    """A new leader's high watermark may be ahead of what its followers have reported so far."""
     state = leader(end=10, high_watermark=10)
     for replica in (2, 3):
         assert not ack(state, replica, 5)
@@ -79,7 +79,7 @@ def test_the_high_watermark_never_goes_back() -> None:
 
 
 def test_a_proposed_member_counts_before_the_controller_has_answered() -> None:
-    """I3: the controller may have taken it already, and elect it."""
+    """I3: the controller may have added the replica already, and may elect it."""
     state = leader(isr=(1, 2), end=10, high_watermark=10)
     ack(state, 2, 10)
     ack(state, 3, 10)
@@ -106,7 +106,7 @@ def test_a_member_proposed_for_removal_counts_until_it_is_gone() -> None:
 
 
 def test_a_late_ack_does_not_undo_progress() -> None:
-    """An old stream may bring it after a new one has brought more."""
+    """The ack may arrive on an old stream after a higher one has arrived on a new stream."""
     state = leader(isr=(1, 2), end=10)
     ack(state, 3, 10)
     ack(state, 3, 5)
@@ -131,7 +131,7 @@ def test_a_replica_joins_only_when_it_holds_the_high_watermark() -> None:
 
 
 def test_a_fenced_broker_or_another_incarnation_does_not_join() -> None:
-    """KIP-841, KIP-903: asked with the epoch that the progress belongs to."""
+    """KIP-841, KIP-903: eligibility is checked with the broker epoch in which the follower reported its progress."""
     state = leader(isr=(1, 2), end=10)
     ack(state, 3, 10)
     assert state.may_join(lambda node, epoch: False) is None
@@ -140,7 +140,7 @@ def test_a_fenced_broker_or_another_incarnation_does_not_join() -> None:
 
 
 def test_a_rebooted_follower_begins_again() -> None:
-    """KIP-903: what its last life held may be gone."""
+    """KIP-903: the records that its previous incarnation had may be lost."""
     state = leader(isr=(1, 2), end=10)
     ack(state, 3, 10)
     state.follower_acked(3, 2, log_end_offset=10, broker_epoch=31, now_ms=0)
@@ -155,7 +155,7 @@ def test_an_earlier_incarnation_is_ignored() -> None:
 
 
 def test_a_follower_that_acks_before_its_assignment_joins_without_another_ack() -> None:
-    """An addition does not begin a leader epoch, and while nothing is appended a follower speaks only once."""
+    """Adding a replica starts no new leader epoch, and a follower of an idle partition acks only once."""
     state = leader(isr=(1, 2), end=10)
     state.follower_acked(4, 10, log_end_offset=10, broker_epoch=40, now_ms=0)
     assert state.may_join(anyone) is None, "not before it is a replica"
@@ -165,7 +165,7 @@ def test_a_follower_that_acks_before_its_assignment_joins_without_another_ack() 
 
 
 def test_a_follower_that_acks_before_its_assignment_gets_the_full_lag_time() -> None:
-    """It may join with the high watermark alone, and is not to be taken out again at once."""
+    """It may join as soon as it has reached the high watermark, and must not be removed again at once."""
     state = leader(isr=(1, 2), end=10)
     state.flushed(100)
     state.follower_acked(4, 10, log_end_offset=100, broker_epoch=40, now_ms=50_000)
@@ -175,7 +175,7 @@ def test_a_follower_that_acks_before_its_assignment_gets_the_full_lag_time() -> 
 
 
 def test_the_high_watermark_does_not_advance_below_min_isr() -> None:
-    """KIP-966, I4: what the last one standing alone holds would be lost with it."""
+    """KIP-966, I4: records that only the last ISR member has would be lost if that member failed."""
     state = leader(isr=(1,), end=0)
     assert not state.flushed(10)
     ack(state, 2, 10)
@@ -185,7 +185,7 @@ def test_the_high_watermark_does_not_advance_below_min_isr() -> None:
 
 
 def test_a_proposed_member_does_not_make_the_isr_large_enough() -> None:
-    """KIP-966, I4: until the controller has taken it, it could not be elected when this leader dies."""
+    """KIP-966, I4: until the controller has added the replica, it cannot be elected if this leader dies."""
     state = leader(isr=(1,), end=0)
     ack(state, 2, 0)
     state.propose_join(2)
@@ -242,7 +242,7 @@ def test_a_follower_that_stands_still_lags() -> None:
 
 
 def test_a_follower_a_little_behind_an_ever_growing_log_does_not_lag() -> None:
-    """Under constant load nobody is ever at the log's very end; what counts is to reach where it was a while ago."""
+    """Under constant load no follower is ever at the log end. It only has to reach a recent log end offset."""
     state = leader()
     for now_ms in range(0, 60_000, 10):
         end = now_ms + 10
@@ -269,7 +269,7 @@ STEPS = st.lists(
 
 @given(steps=STEPS, min_isr=st.integers(1, 3))
 def test_every_possible_isr_always_has_the_high_watermark(steps: list[tuple[str, int, int]], min_isr: int) -> None:
-    """I3 (ReplicationQuorumSuperset): on all of the committed and all of the proposed ISR, and never goes back."""
+    """I3 (ReplicationQuorumSuperset): all committed and proposed ISR members have it, and it never decreases."""
     state = leader(min_isr=min_isr)
     ends = {1: 0, 2: 0, 3: 0}
     for kind, replica, offset in steps:

@@ -7,7 +7,7 @@ from ottla.cluster.replication.read_replica import nearest_replica
 
 
 def leader(*ends: tuple[int, int], isr: tuple[int, ...] = (1, 2, 3, 4)) -> LeaderState:
-    """Node 1 leads; ends: (node, where its log ends) of those that have said something."""
+    """Return the state of node 1 as the leader. ends: (node, log end offset) of the followers that have acked."""
     state = LeaderState.elected(
         node_id=1,
         leader_epoch=1,
@@ -46,7 +46,7 @@ def test_there_is_no_redirect_without_a_replica_in_the_rack() -> None:
 
 
 def test_a_replica_that_lacks_the_offset_or_is_out_of_sync_serves_nobody() -> None:
-    """Its readers would wait for it, or be sent back and forth."""
+    """Its consumers would wait for it, or be redirected back and forth."""
     assert nearest_replica(leader((2, 5)), 6, 0, among(2)) is None
     assert nearest_replica(leader((2, 5)), 5, 0, among(2)) == 2
     assert nearest_replica(leader(), 0, 0, among(2)) is None

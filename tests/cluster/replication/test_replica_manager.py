@@ -28,13 +28,13 @@ def append(partition: Partition) -> None:
 
 
 def alone(harness: Harness, *, min_isr: int = 1) -> Partition:
-    """Begin to lead partition 0 alone in the ISR."""
+    """Become the leader of partition 0, as the only ISR member."""
     harness.manager.lead(T0, led_by(1, 1, isr=(1,)), min_isr)
     return harness.manager.partitions[T0]
 
 
 def run(work: Callable[[Harness], Awaitable[None]], on: SimDisk | None = None) -> None:
-    """`work` while the manager runs."""
+    """Run `work` while the replica manager is running."""
 
     async def running() -> None:
         harness = await Harness.opened(on or disk())
@@ -49,7 +49,7 @@ def run(work: Callable[[Harness], Awaitable[None]], on: SimDisk | None = None) -
 
 
 def test_a_restart_does_not_forget_what_is_committed() -> None:
-    """I6: a leader that begins at nothing would answer with offsets behind those that it gave before."""
+    """I6: a leader whose high watermark restarted at 0 would return lower offsets than before."""
     on = disk()
 
     async def first(harness: Harness) -> None:
@@ -86,7 +86,7 @@ def test_high_watermarks_are_written_without_being_asked() -> None:
 
 
 def test_a_saved_high_watermark_is_not_believed_beyond_the_log() -> None:
-    """KAFKA-14704: what is behind the log's end here may become something else."""
+    """KAFKA-14704: the offsets beyond this log's end may later hold other records."""
     on = disk()
 
     async def work(harness: Harness) -> None:
@@ -97,7 +97,7 @@ def test_a_saved_high_watermark_is_not_believed_beyond_the_log() -> None:
 
 
 def test_a_new_leader_counts_its_own_tail_only_once_it_is_durable() -> None:
-    """S5: what it took as a follower and has not synced; nobody else will ask for that sync."""
+    """S5: the tail was appended as a follower and is not synced yet. Nothing else will request that sync."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -112,7 +112,7 @@ def test_a_new_leader_counts_its_own_tail_only_once_it_is_durable() -> None:
 
 
 def test_a_new_leader_alone_in_its_isr_commits_what_is_durable() -> None:
-    """Nobody's ack and no append will come to move its high watermark."""
+    """No ack or append will come to advance the high watermark."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -126,7 +126,7 @@ def test_a_new_leader_alone_in_its_isr_commits_what_is_durable() -> None:
 
 
 def test_a_follower_unsubscribes_from_a_replaced_leader() -> None:
-    """I1: its stream may live on for long, and bring what the new leader never had."""
+    """I1: the old leader's stream may stay open for long, and deliver records that the new leader never had."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -144,7 +144,7 @@ def test_a_follower_unsubscribes_from_a_replaced_leader() -> None:
 
 
 def test_a_follower_knows_which_partitions_of_a_leader_get_records() -> None:
-    """Issue 25, row 20: should that leader die, these get another one first."""
+    """Issue 25, row 20: if that leader dies, these partitions get a new leader first."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -215,7 +215,7 @@ def test_a_follower_says_what_it_holds_durably_when_it_subscribes() -> None:
 
 
 def test_a_follower_that_cannot_cut_its_log_goes_offline() -> None:
-    """S1: what it holds is not what the leader has, and nobody may be told otherwise."""
+    """S1: the follower's log differs from the leader's, and must not be reported as matching."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -232,7 +232,7 @@ def test_a_follower_that_cannot_cut_its_log_goes_offline() -> None:
 
 
 def test_the_high_watermark_waits_until_the_logs_agree() -> None:
-    """KAFKA-14704, I6: after one cut there may be another one to come, below the leader's high watermark (KIP-279)."""
+    """KAFKA-14704, I6: one truncation may be followed by another, below the leader's high watermark (KIP-279)."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -262,7 +262,7 @@ def test_with_flush_policy_os_an_append_counts_at_once() -> None:
 
 
 def test_a_failed_sync_takes_the_replica_offline_until_a_restart() -> None:
-    """S1: others must lead, and this log must not be taken up again by the next change of roles."""
+    """S1: another replica must lead, and the next role change must not bring this log back into use."""
 
     async def work(harness: Harness) -> None:
         await harness.have()
@@ -297,7 +297,7 @@ def test_a_removed_replica_leaves_nothing_for_a_recreated_topic() -> None:
 
 
 def test_an_idle_follower_sends_heartbeats() -> None:
-    """Row 15: on a connection that is cut, only what was sent and not confirmed tells that it is."""
+    """Row 15: a cut connection is detected only when sent data stays unacknowledged."""
 
     async def work(harness: Harness) -> None:
         await harness.have()
@@ -312,7 +312,7 @@ def test_an_idle_follower_sends_heartbeats() -> None:
 
 
 def test_a_changed_min_isr_counts_at_once() -> None:
-    """I4: raised, it stops the high watermark; lowered, it lets it go on without another append."""
+    """I4: raising it stops the high watermark, and lowering it lets the high watermark advance without an append."""
 
     async def work(harness: Harness) -> None:
         await harness.have()
@@ -361,7 +361,7 @@ def test_silent_followers_are_proposed_for_removal_in_time() -> None:
 
 
 def test_leaders_hear_of_a_new_registration() -> None:
-    """KIP-903: else they would propose this broker with an epoch that the controller refuses."""
+    """KIP-903: otherwise they would propose this broker with an epoch that the controller rejects."""
 
     async def work(harness: Harness) -> None:
         await harness.have()

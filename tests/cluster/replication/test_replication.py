@@ -49,7 +49,7 @@ class Pair:
 
     @asynccontextmanager
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
-        """The seam's: both sides live as long as the block."""
+        """Stand in for the peer network's method. Both ends of the stream live until the block exits."""
         self.streams += 1
         self.pipes = there, here = pipes()
         self.led.partitions = {each.identity: each for each in self.leaders}
@@ -64,7 +64,7 @@ class Pair:
                 serving.exception()
 
     async def run(self, work: Callable[[], object]) -> None:
-        """Follow everything in the leaders' epochs while `work` runs, which may be a coroutine function."""
+        """Replicate all partitions in their leaders' epochs while `work` runs. `work` may be a coroutine function."""
         fetching = asyncio.get_running_loop().create_task(self.fetcher.fetch_from_leader())
         for leader, follower in zip(self.leaders, self.followers, strict=True):
             follower.become_follower(1, leader.leader_epoch)
@@ -90,7 +90,7 @@ class Pair:
 
 
 def test_a_broker_that_registers_again_is_known_by_its_new_epoch() -> None:
-    """KIP-903: else the controller would refuse it as ISR member for as long as the stream lives."""
+    """KIP-903: otherwise the controller would reject it as an ISR member for as long as the stream stays open."""
 
     async def run() -> None:
         pair = Pair([replica(1)], [replica(2)])
@@ -129,7 +129,7 @@ def test_appended_records_are_replicated_and_committed() -> None:
 
 
 def test_a_tail_that_the_new_leader_never_had_is_cut() -> None:
-    """KIP-101: not at the high watermark, but where the logs part."""
+    """KIP-101: the follower truncates where the logs diverge, not at the high watermark."""
 
     async def run() -> None:
         leader, follower = replica(1), replica(2)
@@ -147,9 +147,9 @@ def test_a_tail_that_the_new_leader_never_had_is_cut() -> None:
 
 
 def test_truncation_removes_no_more_than_needed() -> None:
-    """KIP-101: below the leader's answer all may be acknowledged, whatever high watermark the follower has heard of.
+    """KIP-101: any record below the leader's end offset may be acknowledged, whatever the follower's high watermark.
 
-    It is in the ISR: if the leader dies before the cut records have come again, it is elected without them.
+    The follower is in the ISR: if the leader dies before truncated records are refetched, it is elected without them.
     """
     follower = replica(2)
     lead(follower, 1, node_id=2)
@@ -161,7 +161,7 @@ def test_truncation_removes_no_more_than_needed() -> None:
 
 
 def test_a_follower_truncates_at_an_epoch_that_only_the_leader_knows() -> None:
-    """KIP-279: its end says where the leader went on; ours, of the epoch before, where we left it."""
+    """KIP-279: the logs diverge where the follower's preceding epoch ends, not where the leader's epoch ends."""
     follower = replica(2)
     for epoch, value in ((0, b"a"), (2, b"b"), (2, b"c")):
         lead(follower, epoch, node_id=2)
@@ -171,7 +171,7 @@ def test_a_follower_truncates_at_an_epoch_that_only_the_leader_knows() -> None:
 
 
 def test_logs_that_diverged_twice_find_their_common_prefix() -> None:
-    """KIP-279: the leader's largest epoch not above the follower's, again and again."""
+    """KIP-279: in each round, the leader returns its largest epoch that is not above the follower's."""
 
     async def run() -> None:
         leader, follower = replica(1), replica(2)
@@ -208,7 +208,7 @@ def test_a_follower_left_behind_the_log_start_begins_there() -> None:
 
 
 def test_a_replica_built_later_knows_when_the_leader_took_the_records() -> None:
-    """Else a move would keep everything for as long again, and hold compaction back."""
+    """Otherwise a reassignment would restart the retention time and delay compaction."""
 
     async def run() -> None:
         leader, follower = replica(1), replica(2)
@@ -231,7 +231,7 @@ def test_a_replica_built_later_knows_when_the_leader_took_the_records() -> None:
 
 @pytest.mark.parametrize("more", [b"", b"later"])
 def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -> None:
-    """KAFKA-6975: DeleteRecords goes by records, replicas by batches."""
+    """KAFKA-6975: DeleteRecords works on records, but replication works on batches."""
 
     async def run() -> None:
         on, leader = disk(), replica(1)
@@ -261,7 +261,7 @@ def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -
 
 @pytest.mark.parametrize("deleted", [0, 1, 2, 3, 7, 9])
 def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted: int) -> None:
-    """They go on where they were: after a move none is unknown, and what is sent again is not appended again."""
+    """Producers continue after a reassignment: the new replica knows them all, and does not append their retries."""
 
     async def run() -> None:
         leader, follower = replica(1), replica(2)
@@ -316,7 +316,7 @@ def test_the_follower_never_claims_more_than_it_holds() -> None:
 
 
 def test_a_frame_that_could_not_be_appended_leaves_no_hole() -> None:
-    """S7: what comes after it on the same subscription is dropped, later all comes again."""
+    """S7: later frames of the same subscription are dropped, and everything is fetched again afterwards."""
 
     async def run() -> None:
         full = DiskGuard(disk())
@@ -414,7 +414,7 @@ def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pyte
 
 
 def test_a_slow_truncation_does_not_block_other_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The producers of a gigabyte of records must be known first."""
+    """The truncation must first rebuild the producer state, which can mean reading a gigabyte of records."""
     may_cut, facts_for_truncation = asyncio.Event(), PartitionLog.facts_for_truncation
 
     async def slowly(log: PartitionLog, offset: int) -> CutFacts | None:

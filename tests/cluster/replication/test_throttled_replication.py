@@ -17,7 +17,7 @@ LISTED = {TOPIC_ID: "10:1,0:1,0:2,1:3"}
 
 
 def _behind(count: int = 2) -> Pair:
-    """A follower that is not in sync, and lacks SECONDS of records at RATE in the first partition, one in others."""
+    """Return a pair whose out-of-sync follower lacks SECONDS * RATE bytes in partition 0, and one record elsewhere."""
     pair = Pair([replica(1, each) for each in range(count)], [replica(2, each) for each in range(count)])
     for number, leader in enumerate(pair.leaders):
         lead(leader, 1, isr=(1,), min_isr=1)
@@ -57,7 +57,7 @@ def test_a_listed_replica_catches_up_at_its_rate(side: str) -> None:
 
 @pytest.mark.parametrize("side", ["leader", "follower", "both"])
 def test_an_in_sync_replica_is_never_throttled(side: str) -> None:
-    """The high watermark waits for it: it would leave the ISR, and producers would wait."""
+    """The high watermark waits for this replica. If throttled, it would delay producers and leave the ISR."""
 
     async def run() -> None:
         pair = Pair([replica(1)], [replica(2)])
@@ -107,7 +107,7 @@ def test_raising_the_limit_wakes_a_throttled_replica(side: str) -> None:
             each.change(Throttle(10, LISTED))
 
         async def work() -> None:
-            # The first batch has used up some thousand seconds.
+            # The first batch has used up the quota of a few thousand seconds.
             await asyncio.sleep(SECONDS)
             for each in _quotas(pair, side):
                 each.change(Throttle(RATE, LISTED))

@@ -22,7 +22,7 @@ COUNT = 3
 
 
 class Controller:
-    """Gives blocks of `COUNT` ids, after a while."""
+    """Allocates blocks of `COUNT` producer ids, after a delay."""
 
     def __init__(self) -> None:
         self.blocks = 0
@@ -47,7 +47,7 @@ def test_a_starting_node_does_not_report_topics_as_missing() -> None:
 
 
 def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> None:
-    """Groups and subscriptions are there for this as long as something is set on them."""
+    """A group or a metrics subscription exists as a config resource as long as it has a setting."""
     kinds = (ResourceType.GROUP, ResourceType.CLIENT_METRICS, ResourceType.TOPIC)
     image = MetadataImage(
         configs={
@@ -68,7 +68,7 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
 
 
 def test_concurrent_requests_get_unique_producer_ids() -> None:
-    """G4: two producers of one id would be told that their records are duplicates."""
+    """G4: two producers with the same id would have their records treated as duplicates."""
 
     async def run() -> None:
         controller = Controller()
@@ -83,7 +83,7 @@ def test_concurrent_requests_get_unique_producer_ids() -> None:
 
 
 def test_a_config_file_applies_to_its_own_node() -> None:
-    """Row 33: `auto.create.topics.enable=false` had no effect there, and nobody was told."""
+    """Row 33: `auto.create.topics.enable=false` in a config file was silently ignored."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
         admin = AdminService(1, None, MetadataCache(), static, None, None)  # type: ignore[arg-type]

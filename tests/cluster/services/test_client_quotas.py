@@ -27,7 +27,7 @@ ENTITIES: tuple[Mapping[str, str | None], ...] = (
 
 
 class Admin:
-    """An image with quotas for all of ENTITIES, and a controller that takes everything or fails."""
+    """An image with quotas for all of ENTITIES, and a controller that accepts every change or fails."""
 
     def __init__(self, failure: OttlaError | None = None) -> None:
         self.asked: list[AlterClientQuotas] = []

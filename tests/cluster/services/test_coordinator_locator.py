@@ -22,7 +22,7 @@ STATIC = {"offsets.topic.num.partitions": "7", "offsets.topic.segment.bytes": "1
 
 
 class Controller:
-    """Answers at once; another broker comes when it is asked for the nth time."""
+    """A controller that answers at once. A third broker starts at request number `comes_at`."""
 
     def __init__(self, lab: Lab, comes_at: int) -> None:
         self._lab = lab
@@ -36,7 +36,7 @@ class Controller:
 
 
 class NobodyIsSuspected(LeaderLiveness):
-    """All leaders live."""
+    """Treats all leaders as alive."""
 
     def __init__(self) -> None:
         pass
@@ -46,7 +46,7 @@ class NobodyIsSuspected(LeaderLiveness):
 
 
 def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
-    """Partitions, replicas and segment size of the topic that the first group makes."""
+    """Return the partition count, replication factor and segment size of the offsets topic that a group creates."""
 
     async def run() -> None:
         early = StartupTopicCreation(Controller(lab, comes_at), (1, 2, 3), lab)  # type: ignore[arg-type]
@@ -62,12 +62,12 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 
 
 def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
-    """Row 33: what it said of partitions, replicas and segments had no effect, and nobody was told."""
+    """Row 33: the file's settings for partitions, replicas and segments were silently ignored."""
     assert made(Lab(3, static=STATIC), comes_at=0) == (7, 3, "12345")
 
 
 def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
-    """One that did not wait had one replica forever."""
+    """Without the wait, the offsets topic had a single replica forever."""
     assert made(Lab(2, static=STATIC), comes_at=5) == (7, 3, "12345")
 
 

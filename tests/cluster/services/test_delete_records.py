@@ -21,7 +21,7 @@ from tests.storage.batches import NOW_MS
 
 
 def leading(on: SimDisk | None = None) -> Partition:
-    """Three records, two of them committed."""
+    """Return a leader with three records, two of them committed."""
     partition = replica(1, on=on)
     state = lead(partition, 1)
     append(partition, b"a")
@@ -47,7 +47,7 @@ def test_records_are_deleted_up_to_the_high_watermark_and_not_beyond() -> None:
 
 @pytest.mark.parametrize("topic", INTERNAL_TOPICS)
 def test_records_of_the_offsets_topic_cannot_be_deleted(topic: str) -> None:
-    """The next coordinator would know of no position any more."""
+    """The next coordinator would not find the committed offsets."""
     partition = leading()
     refused = simulate(deleting(partition).delete(ANYBODY, topic, 0, 1))
     assert isinstance(refused.error, InternalTopicError)

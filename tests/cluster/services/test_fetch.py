@@ -1,4 +1,4 @@
-"""Fetch: minimum bytes, waiting, limits that no large batch can block, and ListOffsets beside it."""
+"""Fetch: minimum bytes, waiting, and size limits that never block a large batch. Also ListOffsets."""
 
 import asyncio
 from typing import Any
@@ -98,7 +98,7 @@ def test_the_wait_ends_when_there_is_enough() -> None:
 
 
 def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
-    """All were read at once: 2,000 held the event loop for half a second."""
+    """Reading 2,000 partitions at once used to block the event loop for half a second."""
     count = 5 * A_ROUND
 
     async def run() -> None:
@@ -120,7 +120,7 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
                 await asyncio.sleep(0)
                 turns += 1
                 if turns == 2:
-                    # It was read in the first round, and nobody listens yet.
+                    # Partition 0 was read in the first round, and the fetch does not watch for appends yet.
                     append(partitions[0], b"x")
 
         waiting = asyncio.create_task(other())
@@ -167,7 +167,7 @@ def test_a_batch_larger_than_every_limit_still_comes() -> None:
 
 
 def test_only_the_first_partition_with_data_may_exceed_the_limit() -> None:
-    """Every partition gets its answer, and the whole stays below the limit and one batch."""
+    """Every partition gets a result, and the response exceeds the limit by at most one batch."""
     harness = handler(leading(0, 5000), leading(1, 5000), leading(2, 10))
     found, _ = fetch(harness, at(0), at(0, 1), at(0, 2), most=100)
     assert [each.next_offset for each in found] == [1, 0, 0]
@@ -200,7 +200,7 @@ def test_an_old_epoch_is_fenced() -> None:
 
 
 def test_a_fetch_waits_for_an_unknown_epoch() -> None:
-    """librdkafka rests for half a second when it is told: it knew the new leader before the leader did."""
+    """librdkafka backs off for half a second on this error. It may learn of a new leader before the leader does."""
 
     async def run() -> None:
         for reader in (FROM_LEADER, ANY_REPLICA):
@@ -232,7 +232,7 @@ def test_beyond_the_log_end_is_out_of_range() -> None:
 
 
 def test_no_offset_beyond_the_high_watermark_is_returned() -> None:
-    """I6: what is not committed may be gone with the next leader."""
+    """I6: uncommitted records may be lost when the leader changes."""
     partition = replica(1)
     state = lead(partition, 1)
     append(partition, b"a")
@@ -260,7 +260,7 @@ IN_RACK_OF_2 = FetchClient(any_replica=True, near=lambda node: node == 2)
 
 
 def following(*sizes: int, committed: int) -> Partition:
-    """A follower that holds a batch for each size, and was told that so many records are committed."""
+    """Return a follower with one batch for each size, and with the high watermark `committed`."""
     partition = replica(1)
     partition.become_follower(2, 3)
     for index, size in enumerate(sizes):
@@ -284,7 +284,7 @@ def fetch_nearby(
 
 
 def test_a_follower_serves_up_to_the_high_watermark_from_its_leader() -> None:
-    """KIP-392: nothing above the high watermark, which may still be lost."""
+    """KIP-392: records above the high watermark may still be lost, so they are not served."""
     partition = following(10, 10, 10, committed=2)
     found, _ = fetch_nearby(partition, at(0))
     assert (found.error, found.next_offset, found.high_watermark) == (None, 2, 2)
@@ -295,7 +295,7 @@ def test_a_follower_serves_up_to_the_high_watermark_from_its_leader() -> None:
 
 
 def test_a_follower_sends_a_reader_that_is_ahead_of_it_to_the_leader() -> None:
-    """It cannot tell a reader that is ahead of it from one that is lost, and the lost one would begin again."""
+    """A follower cannot tell whether such an offset is valid, and an out-of-range error would reset the consumer."""
     partition = following(10, committed=1)
     found, took_s = fetch_nearby(partition, at(2), wait_s=5.0)
     assert isinstance(found.error, ReplicaBehindError)
@@ -370,7 +370,7 @@ def test_an_offset_found_in_an_epoch_that_has_ended_is_not_returned(monkeypatch:
 
 
 def test_a_new_leader_does_not_guess_what_is_the_latest_offset() -> None:
-    """KIP-207: an answer from its stale high watermark could lie before one that its predecessor gave."""
+    """KIP-207: its stale high watermark could be lower than an offset that the previous leader returned."""
     partition = leading()
     state = lead(partition, 2)
     append(partition, b"a", b"b")

@@ -30,7 +30,7 @@ PARTS = [A_PART, A_PART, 1]
 
 
 class Node:
-    """A coordinator in place of all shards. steps: how much each step kept or answered. ends_after: so many steps."""
+    """One coordinator in place of all shards. steps: each step's size. It loses the group after `ends_after` steps."""
 
     def __init__(self, ends_after: int = 100) -> None:
         self.harness = Harness({"t": MANY})
@@ -63,7 +63,7 @@ class Node:
         return self.harness.answers[pending_reply]
 
     async def commit(self) -> list[int]:
-        """The code of each partition."""
+        """Commit an offset for every partition, and return the error codes."""
         partitions = tuple(
             OffsetCommitRequestPartition(partition_index=each, committed_offset=7) for each in range(MANY)
         )

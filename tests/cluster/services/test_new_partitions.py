@@ -84,7 +84,7 @@ def test_the_wait_ends_when_the_log_cannot_be_created(monkeypatch: pytest.Monkey
 
 
 def test_a_client_without_the_right_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A wait would tell it that the topic exists."""
+    """A wait would reveal that the topic exists."""
     delay_log_creation(monkeypatch, 0.5)
     produced, waited_s = produce_to_new_topic(ANYBODY)
     assert isinstance(produced.error, AuthorizationError)

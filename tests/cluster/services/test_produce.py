@@ -78,7 +78,7 @@ def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> N
 
 @pytest.mark.parametrize("topic", INTERNAL_TOPICS)
 def test_only_coordinators_write_to_the_offsets_topic(topic: str) -> None:
-    """A client could move the positions of others, or leave a record that no coordinator can read."""
+    """A client could change the offsets of other groups, or write a record that no coordinator can read."""
 
     async def run() -> None:
         partition = leading(alone=True)
@@ -114,7 +114,7 @@ def test_only_acks_all_waits_for_replicas(acks: int) -> None:
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER, ACKS_ALL])
 def test_an_append_requests_a_flush(acks: int) -> None:
-    """S5: whatever the client waits for; followers and a later leader count on it."""
+    """S5: this holds for every acks value, because followers and later leaders rely on the flush."""
 
     async def run() -> None:
         partition = leading()
@@ -188,7 +188,7 @@ def test_each_partition_has_its_own_outcome() -> None:
 
 
 def test_a_disconnect_does_not_cancel_other_waiters() -> None:
-    """A3: cancelled at its only await, the records stay and others are answered."""
+    """A3: when a request is cancelled at its only await, its records stay and other requests are answered."""
 
     async def run() -> None:
         partition = leading()
@@ -224,7 +224,7 @@ LARGE = batch(bytes(4_000_000), key=b"k")
     ids=["keys", "all records", "unpacked and packed", "packed", "many batches"],
 )
 def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str, Any]) -> None:
-    """Row 8: 50 ms is the most that anybody waits for what a client sends."""
+    """Row 8: one client's batch may delay other clients by at most 50 ms."""
 
     async def run() -> tuple[Produced, int]:
         partition = leading(alone=True)
@@ -266,7 +266,7 @@ def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
 
 
 def test_a_highly_compressed_batch_takes_the_slow_path() -> None:
-    """Where anybody looks into them; honest ones of that size do not."""
+    """This applies where the records are decoded. A normal batch that is just as small takes the fast path."""
     partition = leading(alone=True)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
     produce = handler(partition)
@@ -288,7 +288,7 @@ def test_a_batch_that_is_not_decoded_takes_the_fast_path(data: bytes) -> None:
 
 
 def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> None:
-    """asyncio calls back who has let go of a future in the very moment in which it was done."""
+    """asyncio still runs a done callback that is removed just after its future has completed."""
 
     async def run() -> None:
         loop = asyncio.get_running_loop()

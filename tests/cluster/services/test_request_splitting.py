@@ -17,7 +17,7 @@ from tests.callers import ANYBODY
 
 
 class Controller:
-    """Makes every topic; says how many it was asked for at once."""
+    """Accepts every topic, and records the number of topics in each request."""
 
     def __init__(self) -> None:
         self.asked: list[int] = []
@@ -56,7 +56,7 @@ def test_small_and_non_list_requests_are_not_split() -> None:
 
 
 def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nothing is written for what is refused, so that nobody waits for anything."""
+    """A rejected chunk writes nothing to the log, so the request would otherwise never suspend."""
     monkeypatch.setattr(yield_budget, "HELD_S", -1.0)
     turns = 0
     asked_at: list[int] = []
@@ -86,7 +86,7 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_a_request_makes_no_more_partitions_than_one_topic_may_have() -> None:
-    """A few bytes would ask for millions. Kafka has the same limit for the whole."""
+    """Otherwise a few bytes could request millions of partitions. Kafka has the same limit for a whole request."""
     assert change(topics(10, partitions=1000))[1] == [10]
     with pytest.raises(PolicyViolationError, match="11 topics with 11000 partitions"):
         change(topics(11, partitions=1000))

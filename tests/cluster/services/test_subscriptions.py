@@ -11,7 +11,7 @@ from tests.cluster.services.test_fetch import at, leading
 
 
 class Harness:
-    """A node with one partition, which may be another tomorrow; without a lease it serves nobody."""
+    """A node with one partition, which a test can replace. Without a lease it rejects every lookup."""
 
     def __init__(self) -> None:
         self.partition = leading()
@@ -28,7 +28,7 @@ class Harness:
         self.woken += 1
 
     def take_all(self) -> list[int]:
-        """Up to where the reader gets."""
+        """Take all ready updates, and return the next offset of each."""
         offsets = []
         while self.subscriptions.ready:
             update = self.subscriptions.take_update(1 << 20)

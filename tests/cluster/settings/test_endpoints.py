@@ -55,7 +55,7 @@ def test_advertised_endpoints_default_to_the_listeners() -> None:
 
 
 def test_a_standalone_node_is_reachable_by_local_clients() -> None:
-    """Through published ports a container's name leads nowhere."""
+    """Clients that connect through published ports cannot resolve the container's host name."""
     alone = NodeConfig(listeners="GRPC://0.0.0.0:9090,KAFKA://0.0.0.0:9092,PEER://a:3")
     told = advertised(alone, {}, "f3c1d2")
     assert [each.address for each in told.values()] == ["127.0.0.1:9090", "127.0.0.1:9092", "a:3"]

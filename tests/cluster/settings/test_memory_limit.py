@@ -20,7 +20,7 @@ NONE_OF_V1 = 9223372036854771712
         ("0::/a/b", {"a/memory.max": 300, "a/b/memory.max": "max"}, 300),
         ("4:cpu:/x\n3:memory:/", {"memory/memory.limit_in_bytes": 256 * MB}, 256 * MB),
         ("3:hugetlb,memory:/", {"memory/memory.limit_in_bytes": NONE_OF_V1}, None),
-        # A container of version 1 is told its name on the host, and sees its own group as the root.
+        # With cgroup v1, a container sees its path on the host, but its own cgroup is mounted as the root.
         ("3:memory:/docker/f3c1", {"memory/memory.limit_in_bytes": 512}, 512),
         ("4:cpu:/x", {"memory.max": 1}, None),
         ("", {}, None),

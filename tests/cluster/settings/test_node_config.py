@@ -101,7 +101,7 @@ OWN = [key for key in known_keys() if key.endswith(".ms") and key not in BROKER_
 
 @given(values=st.dictionaries(st.sampled_from(OWN), st.integers(1000, 5000)), seed=st.integers())
 def test_a_value_means_the_same_in_every_source(values: dict[str, int], seed: int) -> None:
-    """The same configuration, whether it comes by environment or by --set, or by both in any split."""
+    """The configuration is the same whether it comes from the environment, from --set, or from any mix of both."""
     rng = random.Random(seed)
     by_set = [f"{key}={value}" for key, value in values.items()]
     split = {key: rng.random() < 0.5 for key in values}

@@ -24,7 +24,7 @@ QUIX = "quixstreams==3.28.1"
 
 
 class Outcome(NamedTuple):
-    """passed: names; failed: lines; errors: what it wrote to stderr last."""
+    """The names of the passed checks, the output lines of the failed ones, and the end of stderr."""
 
     passed: list[str]
     failed: list[str]
@@ -32,7 +32,7 @@ class Outcome(NamedTuple):
 
 
 def run(command: Sequence[str], kill_leader: Callable[[str], None], log: Path) -> Outcome:
-    """Run it to its end, in LIMIT_S at most; kill_leader gets the topic when the program asks for it."""
+    """Run a program for at most LIMIT_S. Calls `kill_leader` with the topic when the program asks for a kill."""
     passed, failed = [], []
     environment = os.environ | {"PYTHONPATH": str(ROOT), "KAFKAJS_NO_PARTITIONER_WARNING": "1"}
     with (
@@ -66,12 +66,12 @@ def run(command: Sequence[str], kill_leader: Callable[[str], None], log: Path) -
 
 
 def python(module: str) -> list[str]:
-    """A program in the environment that the tests have."""
+    """Return the command for a Python program that runs in the tests' own environment."""
     return [sys.executable, "-m", f"tests.compat.clients.python.{module}"]
 
 
 def built(name: str, folder: Path) -> list[str]:
-    """The command of a program that is not in this environment, made in a folder. Skips where that cannot be."""
+    """Build a program in a folder and return its command. Skips if its tools or dependencies are unavailable."""
     folder.mkdir(exist_ok=True)
     return BUILDERS[name](folder)
 
@@ -81,7 +81,7 @@ def _go(name: str) -> Callable[[Path], list[str]]:
 
 
 def go(module: Path, package: str, target: Path) -> list[str]:
-    """A program of a Go module, or of what its go.mod names. Skips where that cannot be had."""
+    """Build a package of a Go module or of one of its dependencies. Skips if the download fails."""
     fetch(["go", "mod", "download"], module)
     subprocess.run(["go", "build", "-o", target, package], cwd=module, check=True, timeout=BUILD_S)
     return [str(target)]
@@ -92,7 +92,7 @@ def _node(name: str) -> Callable[[Path], list[str]]:
 
 
 def node(source: Path, folder: Path) -> list[str]:
-    """Node; `source` is copied into a folder, with what its package.json names. Skips where that cannot be had."""
+    """Copy `source` to a folder, install its packages, and return the `node` command. Skips if that fails."""
     found = tool("node")
     shutil.copytree(source, folder, dirs_exist_ok=True)
     fetch(["npm", "ci", "--no-audit", "--no-fund"], folder)
@@ -107,8 +107,8 @@ def _java(source: Path) -> Callable[[Path], list[str]]:
 
 
 def java(pom: Path, folder: Path) -> list[str]:
-    """Java with the jars that a pom.xml names, which come into a folder; what to run is to follow. Skips where that
-    cannot be.
+    """Download the jars of a pom.xml into a folder, and return the `java` command. The caller appends what to run.
+    Skips if Java or the jars are unavailable.
     """
     found = tool("java")
     folder.mkdir(exist_ok=True)
@@ -118,7 +118,7 @@ def java(pom: Path, folder: Path) -> list[str]:
 
 
 def _quix(folder: Path) -> list[str]:
-    """It wants another librdkafka than we try."""
+    """Quix Streams gets its own environment, because it needs another librdkafka version than the one we test."""
     subprocess.run([sys.executable, "-m", "venv", folder], check=True, timeout=BUILD_S)
     interpreter = str(folder / "bin" / "python")
     fetch([interpreter, "-m", "pip", "install", "--quiet", QUIX], folder)
@@ -136,7 +136,7 @@ BUILDERS: Mapping[str, Callable[[Path], list[str]]] = {
 
 
 def tool(name: str) -> str:
-    """Where a program is. Skips without it."""
+    """Return the path of a program. Skips if it is not installed."""
     found = shutil.which(name)
     if found is None:
         pytest.skip(f"there is no {name}")
@@ -144,7 +144,7 @@ def tool(name: str) -> str:
 
 
 def fetch(command: Sequence[str], folder: Path) -> None:
-    """Run what needs a registry. Skips where that is out of reach."""
+    """Run a command that downloads from a registry. Skips if it fails."""
     done = subprocess.run(
         [tool(command[0]), *command[1:]], cwd=folder, capture_output=True, text=True, timeout=BUILD_S, check=False
     )

@@ -54,8 +54,8 @@ class Cluster:
         self.killed.append(node_id)
 
     def heal(self) -> None:
-        """Wait until all replicas are in sync, and the preferred ones lead again: sarama forgets a commit that meets a
-        coordinator on its way to another node, at Apache Kafka, too.
+        """Restart the killed nodes, and wait until all replicas are in sync and the preferred leaders are back. sarama
+        drops a commit that it sends while the coordinator moves to another node, with Apache Kafka too.
         """
         while self.killed:
             self.nodes.start(self.killed.pop())
@@ -127,7 +127,7 @@ def test_librdkafkas_admin_client_finds_the_next_controller(cluster: Cluster) ->
         "error_cb": errors.append,
     }
     admin = AdminClient(settings)
-    # Now it is connected to every node, and no new connection will tell it.
+    # This connects the client to every node, so that it cannot learn the next controller from a new connection.
     admin.list_consumer_groups().result(LIMIT_S)
     controller = admin.list_topics(timeout=LIMIT_S).controller_id
     try:

@@ -9,7 +9,7 @@ from ottla.lab.loop_thread import LoopThread
 
 
 class Balancer:
-    """Takes each connection to the next node that accepts one."""
+    """Forwards each connection to the next node that accepts it."""
 
     def __init__(self, nodes: Sequence[str]) -> None:
         self._nodes = nodes
@@ -22,7 +22,7 @@ class Balancer:
         return f"{host}:{port}"
 
     async def stop(self) -> None:
-        """Take no more connections. On the loop: those that end there touch the server, too."""
+        """Stop accepting connections. This must run on the loop, where closing connections also modify the server."""
         self._server.close()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -36,7 +36,7 @@ class Balancer:
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """The end of one side is that of the other."""
+    """Copy bytes until the reader ends, and then close the writer."""
     with suppress(OSError):
         while some := await reader.read(1 << 16):
             writer.write(some)
@@ -46,7 +46,7 @@ async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 @contextmanager
 def balanced(nodes: Sequence[str]) -> Iterator[str]:
-    """The address, which serves within the block."""
+    """Run a balancer for the duration of the block, and yield its address."""
     thread = LoopThread(asyncio.new_event_loop(), "balancer")
     balancer = Balancer(nodes)
     address = thread.run(balancer.start())

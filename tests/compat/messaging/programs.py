@@ -40,7 +40,7 @@ def blocks(language: str) -> list[str]:
 
 
 def _write(folder: Path, language: str, *names: str) -> None:
-    # Further down the page there may be pieces that are no programs.
+    # Later code blocks of the page may be fragments rather than whole programs.
     for name, code in zip(names, blocks(language)[: len(names)], strict=True):
         target = folder / name
         target.parent.mkdir(parents=True, exist_ok=True)
@@ -53,7 +53,7 @@ def _run(command: Sequence[str | Path], folder: Path, **environment: str) -> Non
 
 
 def in_python(folder: Path) -> Programs:
-    """With code that is generated as the page says, and nothing else of ours."""
+    """Build the Python programs. They use only the code that the page's command generates, not Ottla's package."""
     shutil.copytree(PROTO, folder / "proto")
     protos = [str(each.relative_to(ROOT)) for each in PROTO.glob("ottla/v1/*.proto")]
     made = ["-Iproto", "--python_out=.", "--grpc_python_out=."]
@@ -63,7 +63,7 @@ def in_python(folder: Path) -> Programs:
 
 
 def in_node(folder: Path) -> Programs:
-    """In JavaScript, which reads the .proto files itself."""
+    """Set up the JavaScript programs, which load the .proto files at run time."""
     command = node(PROXIES / "node", folder)
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "javascript", "publish.mjs", "consume.mjs")
@@ -71,7 +71,7 @@ def in_node(folder: Path) -> Programs:
 
 
 def in_typescript(folder: Path) -> Programs:
-    """With Connect-ES. The compiler checks the types, and makes what every Node runs."""
+    """Build the Connect-ES programs. tsc checks the types and emits JavaScript that runs on any Node version."""
     command = node(HERE / "connect", folder)
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "typescript", "publish.ts", "consume.ts")
@@ -87,7 +87,7 @@ def in_typescript(folder: Path) -> Programs:
 
 
 def in_go(folder: Path) -> Programs:
-    """With buf."""
+    """Build the Go programs, with code that buf generates."""
     shutil.copytree(PROXIES / "go", folder, dirs_exist_ok=True)
     shutil.copytree(PROTO, folder / "proto")
     for package in ("protobuf/cmd/protoc-gen-go", "grpc/cmd/protoc-gen-go-grpc"):
@@ -101,7 +101,7 @@ def in_go(folder: Path) -> Programs:
 
 
 def in_java(folder: Path) -> Programs:
-    """With Maven's plugin for protobuf."""
+    """Build the Java programs with Maven's protobuf plugin."""
     shutil.copytree(HERE / "java", folder, dirs_exist_ok=True)
     shutil.copytree(PROTO, folder / "proto")
     jars = "-DoutputDirectory=jars"
@@ -117,7 +117,7 @@ def in_java(folder: Path) -> Programs:
 
 
 def in_rust(folder: Path) -> Programs:
-    """With tonic; grpcio-tools has a protoc."""
+    """Build the Rust programs with tonic, using the protoc of grpcio-tools."""
     shutil.copytree(HERE / "rust", folder, dirs_exist_ok=True)
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "rust", "build.rs", "src/bin/publish.rs", "src/bin/consume.rs")
@@ -133,7 +133,7 @@ def in_rust(folder: Path) -> Programs:
 
 
 def in_cpp(folder: Path) -> Programs:
-    """With Debian's gRPC. Skips without it."""
+    """Build the C++ programs with Debian's gRPC. Skips if it is not installed."""
     protoc, plugin, compiler = tool("protoc"), tool("grpc_cpp_plugin"), tool("g++")
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "cpp", "publish.cc", "consume.cc")
@@ -157,7 +157,7 @@ def in_cpp(folder: Path) -> Programs:
 
 
 def in_ruby(folder: Path) -> Programs:
-    """With the gems grpc and grpc-tools, or Debian's packages of them. Skips without them."""
+    """Set up the Ruby programs. Skips without the gems grpc and grpc-tools, or Debian's packages of them."""
     ruby, protoc = tool("ruby"), tool("grpc_tools_ruby_protoc")
     shutil.copytree(PROTO, folder / "proto")
     _write(folder, "ruby", "publish.rb", "consume.rb")
@@ -167,7 +167,7 @@ def in_ruby(folder: Path) -> Programs:
 
 
 def in_php(folder: Path) -> Programs:
-    """Over HTTP. Skips without PHP and its extension for curl."""
+    """Set up the PHP programs, which use HTTP. Skips without PHP and its curl extension."""
     php = tool("php")
     if "curl" not in subprocess.check_output([php, "-m"], text=True).split():
         pytest.skip("PHP has no extension curl (Debian's php-curl)")
@@ -177,13 +177,13 @@ def in_php(folder: Path) -> Programs:
 
 
 def in_csharp(folder: Path) -> Programs:
-    """Without packages. Skips where .NET is not."""
+    """Build the C# programs, which need no packages. Skips if .NET is not installed."""
     folder.mkdir()
     _write(folder, "csharp", "publish.cs", "consume.cs")
     dotnet = shutil.which("dotnet")
     if dotnet is None:
         pytest.skip("there is no dotnet (conda-forge's dotnet-sdk)")
-    # Servers of the compiler would outlive the test.
+    # Disable the compiler's build servers, which would outlive the test.
     alone = ["env", "MSBUILDDISABLENODEREUSE=1", "UseSharedCompilation=false", f"HOME={folder}"]
     names = ("publish", "consume")
     builds = [[*alone, dotnet, "build", "-nologo", "-v", "q", f"{name}.cs", "-o", f"made/{name}"] for name in names]

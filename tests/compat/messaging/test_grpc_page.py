@@ -33,24 +33,24 @@ GROUP = "billing"
 
 
 class Worker:
-    """A consumer of the page. All workers write to one file, so that it is known who was first."""
+    """A process of the page's consumer. All workers append to one file, which shows the order of deliveries."""
 
     def __init__(self, programs: Programs, arguments: Sequence[str], output: Path) -> None:
         with output.open("ab") as lines, output.with_suffix(".errors").open("ab") as errors:
             command = [*programs.consume, *arguments]
-            # Python writes a line in pieces with it, and those of two workers would mix.
+            # With PYTHONUNBUFFERED, Python writes a line in pieces, and the lines of two workers would mix.
             whole_lines = os.environ | {"PYTHONUNBUFFERED": ""}
             self.process = subprocess.Popen(command, cwd=programs.folder, stdout=lines, stderr=errors, env=whole_lines)
 
     def kill(self) -> None:
-        """It ends in the middle of whatever it does."""
+        """Kill the process, whatever it is doing."""
         self.process.kill()
         self.process.wait()
 
 
 @contextmanager
 def working(programs: Programs, arguments: Sequence[str], output: Path) -> Iterator[list[Worker]]:
-    """Two of them."""
+    """Run two workers for the duration of the block."""
     workers = [Worker(programs, arguments, output) for _ in range(2)]
     try:
         yield workers
@@ -61,7 +61,7 @@ def working(programs: Programs, arguments: Sequence[str], output: Path) -> Itera
 
 @contextmanager
 def publishing(programs: Programs, arguments: Sequence[str]) -> Iterator["subprocess.Popen[str]"]:
-    """The page's publisher, which sends 100 records of 10 keys. At the end of the block it has done so."""
+    """Run the page's publisher, which sends 100 records with 10 keys. The end of the block waits for it to succeed."""
     command = [*programs.publish, *arguments]
     with subprocess.Popen(
         command, cwd=programs.folder, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
@@ -80,7 +80,7 @@ def received(output: Path) -> list[tuple[str, ...]]:
 
 
 def until_all_are_done(cluster: Cluster, topic: str, output: Path, count: int) -> None:
-    """The group has kept that it has dealt with so many."""
+    """Wait until the group has committed `count` records, and check that all of them were delivered."""
     ends_s = time.monotonic() + LIMIT_S
     while True:
         kept = sum(at for where, at in cluster.committed(GROUP).items() if where.topic == topic)
@@ -94,7 +94,7 @@ def until_all_are_done(cluster: Cluster, topic: str, output: Path, count: int) -
 
 @contextmanager
 def listed(nodes: Sequence[str]) -> Iterator[str]:
-    """The address of several nodes for clients that know `ipv4:`."""
+    """Yield one address for several nodes, for clients that support the `ipv4:` scheme."""
     yield f"ipv4:{','.join(nodes)}"
 
 
@@ -127,7 +127,7 @@ def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(
                 publisher.wait(LIMIT_S)
                 until_all_are_done(ottla_cluster, topic, output, 100)
         settled = received(output)
-        # It keeps what it gets from now on, until it dies.
+        # From now on, the stopped worker holds its records without acknowledging them, until it is killed.
         first.process.send_signal(SIGSTOP)
         with publishing(programs, [address, topic]):
             pass

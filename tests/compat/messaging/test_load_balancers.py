@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
-    """The page's configuration for other ports."""
+    """Return the page's configuration with this test's ports."""
     (text,) = blocks(proxy)
     for number, each in enumerate(cluster.nodes, start=1):
         text = text.replace(f"127.0.0.1:1909{number}", each.grpc)
@@ -29,7 +29,7 @@ def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
 
 
 def until(output: Path, count: int) -> None:
-    """Wait for so many records."""
+    """Wait until the workers have received `count` distinct records."""
     ends_s = time.monotonic() + LIMIT_S
     while len(set(received(output))) < count:
         errors = output.with_suffix(".errors").read_text("utf-8")[-2000:]
@@ -53,7 +53,7 @@ def test_programs_go_on_behind_a_load_balancer(
             with publishing(programs, arguments):
                 until(output, 1)
             until(output, 100)
-            # The streams survive a silence that the proxy does not allow, as there is none.
+            # Stay idle for longer than the proxy's timeout. Heartbeats must keep the streams open.
             time.sleep(2 * SILENCE_S)
             assert not output.with_suffix(".errors").read_text("utf-8")
             with publishing(programs, arguments):

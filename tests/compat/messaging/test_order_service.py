@@ -33,14 +33,14 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 TOPIC = "orders"
 FAULTS = histories(10)
 A_SETTLING = 10
-"""Faults between two moments in which all must be dealt with."""
+"""The number of faults between two checks that all records have been processed."""
 SILENCE_S = 60.0
 PROGRESS = 20
-"""New records after which the next fault may come."""
+"""The number of new records that must arrive before the next fault."""
 
 
 class Publishers:
-    """One program after the other sends its hundred records, through one proxy after the other."""
+    """Runs the publishers in turn, through each proxy in turn. Each run sends 100 records."""
 
     def __init__(self, programs: Sequence[Programs], addresses: Sequence[str]) -> None:
         self._turns = cycle([(each, address) for address in addresses for each in programs])
@@ -79,7 +79,7 @@ class Publishers:
 
     @contextmanager
     def resting(self) -> Iterator[None]:
-        """They send nothing within."""
+        """Pause the publishers for the duration of the block."""
         self._may_send.clear()
         assert self._at_rest.wait(2 * LIMIT_S)
         assert self.failure is None
@@ -89,7 +89,7 @@ class Publishers:
 
 
 class Service(NamedTuple):
-    """All that may be harmed."""
+    """The cluster, workers and publishers that the faults act on."""
 
     cluster: LocalCluster
     workers: list[tuple[Worker, Programs, str]]
@@ -98,7 +98,7 @@ class Service(NamedTuple):
     rng: random.Random
 
     def begin(self, programs: Programs, address: str) -> None:
-        """One more worker."""
+        """Start another worker."""
         self.workers.append((Worker(programs, [address, TOPIC], self.output), programs, address))
 
     def a_node(self) -> int:
@@ -110,13 +110,13 @@ class Service(NamedTuple):
         asyncio.run(self.cluster.wait_serving([node_id]))
 
     def restart(self, node_id: int) -> None:
-        """A node ends in peace, and another process takes its place."""
+        """Stop a node gracefully, and start it again."""
         self.cluster.stop(node_id)
         self.cluster.start(node_id)
         self.serving(node_id)
 
     def until(self, condition: Callable[[], bool], what: str) -> None:
-        """Wait for something. Raises AssertionError with what the workers have complained of."""
+        """Wait for a condition. On a timeout, raises AssertionError with the workers' error output."""
         ends_s = time.monotonic() + LIMIT_S
         while not condition():
             assert self.publishers.failure is None
@@ -130,7 +130,7 @@ class Service(NamedTuple):
         self.until(lambda: len(set(received(self.output))) >= before + PROGRESS, "new records")
 
     def settle(self) -> list[tuple[str, ...]]:
-        """Wait until the group has dealt with all that was published. Returns what was delivered by then."""
+        """Wait until the group has committed all published records. Returns the deliveries so far."""
 
         async def kept() -> int:
             async with Admin(self.cluster.bootstrap) as admin:
@@ -190,7 +190,7 @@ USUAL = (kill_node, pause_node, stop_node, kill_worker, pause_worker)
 
 @contextmanager
 def serving(folder: Path) -> Iterator[Service]:
-    """Three nodes, two proxies, and a worker of each kind at both."""
+    """Run three nodes, two proxies, and a worker in each language behind each proxy."""
     programs = [built(folder / built.__name__) for built in (in_go, in_node, in_java)]
     output = folder / "lines"
     with ExitStack() as ending:

@@ -37,7 +37,7 @@ def ottla(cluster: LocalCluster, *words: str) -> str:
 
 @contextmanager
 def three_nodes(folder: Path) -> Iterator[LocalCluster]:
-    """They serve, and have complained of nothing in the end."""
+    """Run three nodes, and check afterwards that their logs are clean."""
     made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()))
     try:
         asyncio.run(made.up())
@@ -49,7 +49,7 @@ def three_nodes(folder: Path) -> Iterator[LocalCluster]:
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """For all tests that harm nobody."""
+    """A cluster shared by all tests that inject no faults."""
     with three_nodes(tmp_path_factory.mktemp("cluster")) as made:
         yield made
 
@@ -124,7 +124,7 @@ def test_a_stopping_node_redirects_waiting_clients(tmp_path: Path) -> None:
         asked, health = (HTTPConnection(own.nodes[1].http, timeout=LIMIT_S) for _ in range(2))
         body = json.dumps({"topic": "orders", "records": [{"valueText": "hello"}]})
         asked.request("POST", PUBLISH, body, {"content-type": "application/json"})
-        # It has come later, so the node has taken up both when it answers.
+        # This request is sent later, so its response shows that the node has received both.
         health.request("GET", "/livez")
         assert health.getresponse().status == 200
         own.stop(2)

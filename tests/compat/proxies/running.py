@@ -14,7 +14,7 @@ import pytest
 from tests.timeouts import LIMIT_S
 
 SILENCE_S = 12
-"""After which they end a call. More than the ten seconds after which an idle stream gives a heartbeat."""
+"""The proxies' idle timeout. It is longer than the ten seconds after which an idle stream sends a heartbeat."""
 NGINX = """
 daemon off;
 pid {folder}/pid;
@@ -37,7 +37,7 @@ http {{
 
 @contextmanager
 def running(proxy: str, shown: str, port: int, folder: Path) -> Iterator[None]:
-    """The proxy with a page's configuration, while it serves at a port. Skips without it."""
+    """Run a proxy at a port with a documented configuration. Skips if the proxy is not installed."""
     program = shutil.which(proxy, path=f"{os.environ['PATH']}:/usr/sbin")
     if program is None:
         pytest.skip(f"there is no {proxy} (Debian's package of this name)")

@@ -1,6 +1,6 @@
 """Clients that are generated from proto/ alone, behind nginx and haproxy as docs/clients.md sets them up.
 
-The programs are silent for longer than the proxies let a call be.
+The programs stay idle for longer than the proxies' idle timeout.
 """
 
 import asyncio
@@ -33,14 +33,14 @@ PROGRAMS_SILENCE_S = 25
 
 
 def _block(language: str) -> str:
-    """The code of a language that the document shows first."""
+    """Return the document's first code block in a language."""
     found = re.search(rf"^```{language}\n(.*?)^```", DOCUMENT.read_text("utf-8"), re.DOTALL | re.MULTILINE)
     assert found is not None, language
     return found[1]
 
 
 class Programs(NamedTuple):
-    """Commands, to be run in the folder: the program that is silent for some time, and the document's."""
+    """Commands to run in the folder: a program that stays idle for a while, and the document's program."""
 
     folder: Path
     silent: list[str]
@@ -48,7 +48,7 @@ class Programs(NamedTuple):
 
 
 class Proxied:
-    """Three nodes that send their clients to a proxy: node N is told of at `ports[N]`."""
+    """Three nodes that direct their clients to a proxy: node N advertises `ports[N]`."""
 
     def __init__(self, folder: Path) -> None:
         self.cluster = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()))
@@ -69,14 +69,14 @@ class Proxied:
 
     @contextmanager
     def behind(self, proxy: str, folder: Path) -> Iterator[str]:
-        """An address to begin with, while the proxy runs. Skips without it."""
+        """Run the proxy and yield a bootstrap address. Skips if the proxy is not installed."""
         with running(proxy, self.each_node(_block(proxy)), self.ports[1], folder):
             yield f"127.0.0.1:{self.ports[1]}"
 
 
 @pytest.fixture(scope="module")
 def proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
-    """Nodes that serve."""
+    """Three running nodes that advertise the proxy's ports."""
     made = Proxied(tmp_path_factory.mktemp("proxied") / "cluster")
     try:
         asyncio.run(made.cluster.up())
@@ -87,7 +87,7 @@ def proxied(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Proxied]:
 
 @pytest.fixture(scope="module")
 def in_node(tmp_path_factory: pytest.TempPathFactory) -> Programs:
-    """In JavaScript, which reads the .proto files itself."""
+    """The JavaScript programs, which load the .proto files at run time."""
     folder = tmp_path_factory.mktemp("node")
     command = node(HERE / "node", folder)
     shutil.copytree(PROTO, folder / "proto")
@@ -97,7 +97,7 @@ def in_node(tmp_path_factory: pytest.TempPathFactory) -> Programs:
 
 @pytest.fixture(scope="module")
 def in_go(tmp_path_factory: pytest.TempPathFactory) -> Programs:
-    """In Go, with code that is generated as the document says."""
+    """The Go programs, with code that is generated as the document says."""
     folder = tmp_path_factory.mktemp("go") / "fruit"
     shutil.copytree(HERE / "go", folder)
     for package in ("protobuf/cmd/protoc-gen-go", "grpc/cmd/protoc-gen-go-grpc"):

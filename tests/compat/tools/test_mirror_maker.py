@@ -73,7 +73,7 @@ class Side:
         self.admin = AdminClient(self._settings)
 
     def fill(self, topic: str, group: str) -> None:
-        """RECORDS in a topic with a setting of its own, all read and committed by a group."""
+        """Create a topic with a custom retention, write RECORDS records, and commit the end offsets for a group."""
         wanted = NewTopic(topic, PARTITIONS, config={"retention.ms": RETENTION_MS})
         self.admin.create_topics([wanted])[topic].result(LIMIT_S)
         producer = Producer(self._settings)
@@ -99,7 +99,7 @@ class Side:
         return found
 
     def retention(self, topic: str) -> str | None:
-        """`retention.ms` of a topic; None while it is not there."""
+        """Return `retention.ms` of a topic, or None if the topic does not exist yet."""
         resource = ConfigResource(ResourceType.TOPIC, topic)
         try:
             found = self.admin.describe_configs([resource])[resource].result(LIMIT_S)
@@ -124,7 +124,7 @@ def _read(reader: Consumer, found: dict[int, list[bytes | None]]) -> int:
 
 
 def until(what: str, condition: Callable[[], bool]) -> None:
-    """Wait for it. Raises AssertionError."""
+    """Wait for a condition. Raises AssertionError on a timeout."""
     limit_s = time.monotonic() + LIMIT_S
     while not condition():
         assert time.monotonic() < limit_s, f"{what}: not in {LIMIT_S:g} s"
@@ -133,7 +133,7 @@ def until(what: str, condition: Callable[[], bool]) -> None:
 
 @pytest.fixture
 def sides(tmp_path: Path) -> Iterator[tuple[Side, Side]]:
-    """Three nodes here, one there."""
+    """Two clusters: one with three nodes, and one with a single node."""
     made: list[LocalCluster] = []
     try:
         for number in (3, 1):

@@ -24,7 +24,7 @@ POOL = 400
 
 
 def pool(rng: random.Random) -> tuple[bytes, ...]:
-    """Some hundred, a third of them right."""
+    """Return a few hundred batches, a third of them valid."""
     return tuple(_one(number, rng) for number in range(POOL))
 
 
@@ -70,7 +70,7 @@ def _with_rubbish(made: bytes, rng: random.Random) -> bytes:
 
 
 def _many_for_few_bytes(made: bytes, rng: random.Random) -> bytes:
-    """Records of a few bytes each, compressed to next to nothing."""
+    """Return a batch of many tiny records that compresses to almost nothing."""
     header = parse_header(made)
     count = rng.choice((1000, 100_000))
     kind = rng.choice((Compression.GZIP, Compression.ZSTD))

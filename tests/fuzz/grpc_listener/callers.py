@@ -18,20 +18,20 @@ from tests.fuzz.grpc_listener.members import Members
 WRITTEN_TOO_LATE = (asyncio.InvalidStateError, grpc.aio.InternalError, grpc.aio.UsageError)
 
 OWN_ERROR = "Internal error from Core"
-"""grpc.aio then reports this, whatever the node has returned."""
+"""After such a write, grpc.aio reports this error, whatever the node has returned."""
 
 
 class Caller(Protocol):
-    """Returns how a call ended, None when the caller left before; raises what the node did not think of."""
+    """Makes a call and returns its status, or None if the caller left first. Raises the node's unhandled errors."""
 
     BEGIN: ClassVar[str]
-    """How its tasks' names begin: with OWN when the node's work is done elsewhere."""
+    """The prefix of its tasks' names. It starts with OWN if the node's work runs in other tasks."""
 
     async def make(self, call: Call) -> grpc.StatusCode | None: ...
 
 
 class Insider:
-    """Calls the services as grpc.aio would. services: by their names."""
+    """Calls the handlers directly, as grpc.aio would. `services` maps names to services."""
 
     BEGIN: ClassVar[str] = ""
 
@@ -40,7 +40,7 @@ class Insider:
         self._members = members
 
     async def make(self, call: Call) -> grpc.StatusCode | None:
-        """A caller that leaves cancels its handler, which then has to end."""
+        """Call the handler. If the caller leaves first, the handler is cancelled and must end."""
         service = self._services[call.method.containing_service.name]
         handler: Any = getattr(service, call.method.name)
         context = _Context(call)
@@ -65,7 +65,7 @@ class Insider:
 
 
 class _Context:
-    """The used part of grpc.aio's ServicerContext."""
+    """The part of grpc.aio's ServicerContext that the handlers use."""
 
     def __init__(self, call: Call) -> None:
         self._call = call
@@ -107,7 +107,7 @@ class _Context:
             await self._silence()
 
     async def _silence(self) -> None:
-        """Until the caller leaves."""
+        """Block until the caller leaves."""
         await asyncio.Event().wait()
 
 
@@ -120,12 +120,12 @@ class Outsider:
         self._channel = channel
 
     async def make(self, call: Call) -> grpc.StatusCode | None:
-        """Its patience is the call's deadline."""
+        """Make the call, with `max_wait_s` as its deadline."""
         method = call.method
         path = f"/{method.containing_service.full_name}/{method.name}"
         written = GetMessageClass(method.input_type).SerializeToString
         read = GetMessageClass(method.output_type).FromString
-        # A deadline that is over already is not sent at all.
+        # gRPC does not send a call whose deadline has already passed.
         max_wait_s = max(call.max_wait_s, 0.001)
         try:
             if method.client_streaming:

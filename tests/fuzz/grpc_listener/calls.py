@@ -26,7 +26,7 @@ OFTEN = (
 SELDOM = ("DescribeCluster", "UnregisterBroker", "AddVoter", "RemoveVoter", "TransferLeadership")
 WEIGHTS = [6 if method.name in OFTEN else 1 if method.name in SELDOM else 2 for method in METHODS]
 MAX_WAIT_S = (0.0, 0.002, 0.005, 0.01, 0.01, 0.05, 0.3)
-"""After so long the caller leaves: in the middle of what is being done for it, or of a stream."""
+"""How long a caller waits before it leaves, often while its request or stream is still being handled."""
 STREAMED = (0, 1, 1, 2, 3, 10)
 SHOWN = 1000
 LONG = re.compile(r"(\S{80})\S{80,}")
@@ -34,8 +34,8 @@ LONG = re.compile(r"(\S{80})\S{80,}")
 
 @dataclass(frozen=True)
 class Call:
-    """requests: one, or what is written on a stream. ends_side: a stream's caller says that no more comes; otherwise it
-    is silent until it leaves. reads: how many answers it takes before it takes no more.
+    """requests: one request, or the messages of a stream. ends_side: whether the caller half-closes its stream;
+    otherwise it stays silent until it leaves. reads: how many responses it reads before it stops reading.
     """
 
     number: int
@@ -52,7 +52,7 @@ class Call:
 
 
 def call_of(seed: int, number: int) -> Call:
-    """The same for the same seed and number, whatever came before."""
+    """Return a call that depends only on the seed and the number, not on earlier calls."""
     rng = random.Random(f"{seed}-{number}")
     (method,) = rng.choices(METHODS, WEIGHTS)
     requests = Requests(rng)

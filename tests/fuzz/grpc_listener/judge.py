@@ -13,20 +13,20 @@ from tests.fuzz.grpc_listener.loop_time import LoopTime
 from tests.integration.node_logs import COMPLAINTS, REPEATED_MAX
 
 ENDS_S = 30.0
-"""How long a call may go on after its caller has left, on a machine that is busy."""
+"""How long a call may continue after its caller has left. It allows for a busy machine."""
 MEMORY_MB = 2048
 HELD_S = 0.05
 KEPT = 20
 SHOWN = 2000
-# Of a line in the log, what lies between the time and the details.
+# The columns of a log line between the timestamp and the details.
 EVENT = slice(28, 75)
-# A status that says: something happened that nobody thought of.
+# These statuses mean that the node hit an unhandled error.
 BUGS = (grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL)
 PAGE_BYTES = resource.getpagesize()
 
 
 class Judge:
-    """found: what is wrong, of each kind one, with the input that has shown it. `held_s`: of LoopTime."""
+    """Collects one problem of each kind in `found`, with the input that caused it. `held_s` is LoopTime's limit."""
 
     def __init__(self, held_s: float = HELD_S) -> None:
         self.found: dict[str, str] = {}
@@ -35,7 +35,7 @@ class Judge:
         self.loop_time = LoopTime(held_s)
 
     async def call(self, caller: Caller, call: Call) -> None:
-        """Have it made, to its end."""
+        """Make a call, wait for its end, and record the outcome."""
         name = f"{call.method.name} {call.number}"
         task = asyncio.create_task(caller.make(call), name=f"{caller.BEGIN}{name}")
         done, _ = await asyncio.wait({task}, timeout=call.max_wait_s + ENDS_S)
@@ -54,7 +54,7 @@ class Judge:
             self.ended[name] = self.ended.get(name, 0) + 1
 
     def wrong(self, what: str, told: str) -> None:
-        """Keep the first of a kind."""
+        """Record a problem, unless one of its kind is already known."""
         if what not in self.found and len(self.found) < KEPT:
             self.found[what] = told[: 2 * SHOWN]
             print(f"\nFOUND {what}\n{self.found[what]}", flush=True)
@@ -68,13 +68,13 @@ class Judge:
         return used
 
     def look_at_loop(self) -> None:
-        """Return what has blocked the event loop for too long since the last call."""
+        """Record the steps that have blocked the event loop for too long since the last call."""
         for each in self.loop_time.told:
             self.wrong(f"the loop was held by {each.what}", f"{each.seconds * 1000:.0f} ms: {each.told}")
         self.loop_time.told.clear()
 
     def look_at_log(self, log: Path) -> None:
-        """No node complains of what a client does."""
+        """Record tracebacks and repeated errors in the log. No client may cause them."""
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines()
         for number, line in enumerate(lines):
             if COMPLAINTS.search(line):

@@ -1,7 +1,7 @@
-"""How long one thing held the event loop: processor time of its thread, since the machine has other work, too.
+"""Measures how long each step blocks the event loop. It uses the thread's CPU time, because the machine may be busy.
 
-Less what the garbage collector took of it: that comes to whoever makes the next object, and most of what it looks at
-here is the fuzzer's own.
+Garbage collection is subtracted: it hits whichever code allocates next, and most of the objects that it scans belong to
+the fuzzer.
 """
 
 import asyncio
@@ -13,11 +13,11 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 OWN = "fuzzer"
-"""How the names of tasks begin that are no part of the node."""
+"""The name prefix of tasks that belong to the fuzzer, not to the node."""
 
 
 class Held(NamedTuple):
-    """what: the code; told: whose task it was, and where it waits now."""
+    """A step that blocked the loop. what: the code that ran; told: its task, and where that task waits now."""
 
     what: str
     seconds: float
@@ -25,7 +25,7 @@ class Held(NamedTuple):
 
 
 class LoopTime:
-    """longest_s: of all steps; told: those that took more than `limit_s`."""
+    """Times the loop's steps. longest_s: the longest step; told: the steps that took more than `limit_s`."""
 
     def __init__(self, limit_s: float) -> None:
         self._limit_s = limit_s
@@ -35,7 +35,7 @@ class LoopTime:
         self.told: list[Held] = []
 
     def _collecting(self, phase: str, _info: Mapping[str, Any]) -> None:
-        """Told by `gc.callbacks`, in whatever thread it is; the loop is in the first."""
+        """Time a garbage collection. `gc.callbacks` run in any thread, but only the main thread has the loop."""
         if threading.current_thread() is not threading.main_thread():
             return
         now_s = time.thread_time()
@@ -60,7 +60,7 @@ class LoopTime:
 
     @contextmanager
     def watching(self) -> Iterator[None]:
-        """Every step of asyncio's own loop, until the end of the block."""
+        """Time every step of the standard asyncio loop for the duration of the block."""
         run = asyncio.Handle._run
         now_s = time.thread_time
 

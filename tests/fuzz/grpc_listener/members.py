@@ -13,12 +13,12 @@ class Members:
         self._epochs: dict[tuple[str, str], int] = {}
 
     def answered(self, request: Any, answer: Any) -> None:
-        """Learn from it: a member that was refused joins again."""
+        """Remember the member epoch of a heartbeat response. A rejected member gets epoch 0, so it rejoins."""
         if isinstance(answer, pb.ConsumerGroupHeartbeatResponse):
             self._epochs[request.group_id, request.member_id] = max(answer.member_epoch, 0)
 
     def put_into(self, request: Any) -> None:
-        """In place of what stands for them."""
+        """Replace the placeholder EPOCH in a request with the member's last epoch."""
         fields = request.DESCRIPTOR.fields_by_name
         if "member_epoch" in fields and request.member_epoch == EPOCH:
             request.member_epoch = self._epochs.get((request.group_id, request.member_id), 0)

@@ -22,13 +22,13 @@ SETTINGS = (
     "group.initial.rebalance.delay.ms=0",
     "offsets.topic.num.partitions=3",
     "log.retention.check.interval.ms=500",
-    # It shares its processor with the strangers.
+    # A long session, because the node shares its CPU with the fuzzer's callers.
     "broker.session.timeout.ms=20000",
 )
 
 
 class OpenListener:
-    """Where a node serves, and with what: the services by their names."""
+    """The address of a node's gRPC listener, and its services by name."""
 
     def __init__(self) -> None:
         self.address = ""
@@ -37,7 +37,7 @@ class OpenListener:
     def opened(
         self, listener: GrpcListener, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
     ) -> None:
-        """As grpc.aio is told."""
+        """Record the address, and the services as they are registered with grpc.aio."""
         self.address = f"127.0.0.1:{listener.port}"
         memory = RequestMemory()
         self.services = {
@@ -50,7 +50,7 @@ class OpenListener:
 
 @asynccontextmanager
 async def running(folder: Path) -> AsyncIterator[OpenListener]:
-    """Serves until the end of the block. Raises what ends the node before."""
+    """Run a node for the duration of the block. If the node fails earlier, its error is raised."""
     found = OpenListener()
     start = GrpcListener.start
 

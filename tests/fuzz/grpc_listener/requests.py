@@ -12,7 +12,7 @@ from tests.fuzz.targets import mutated
 
 ENTRIES = (0, 1, 1, 1, 1, 2, 3)
 GIVEN = {"group_instance_id": 0.05, "leader_epoch": 0.1}
-"""How often an optional field is there, where it is not every other time."""
+"""The probability that an optional field is set. The default is 0.5."""
 MANY = (2, 2, 3, 10, 50, 1000, 10_000, 10_001)
 MANY_BYTES = 1 << 20
 """The size limit of a list that repeats one element."""
@@ -24,18 +24,18 @@ ALTERNATIVES: Mapping[str, tuple[tuple[str, ...], ...]] = {
 }
 
 Field = Any
-"""A FieldDescriptor, of which protobuf's stubs know two."""
+"""A FieldDescriptor. It is Any because protobuf's stubs have two such types."""
 Place = tuple[Message, Field]
 
 
 class Requests:
-    """Equal ones for equal `rng`."""
+    """Generates requests. The same `rng` state gives the same requests."""
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
 
     def fill(self, message: Message) -> None:
-        """As a client would, with what there is on the node."""
+        """Fill a message with valid values that refer to resources on the node."""
         descriptor: Any = message.DESCRIPTOR
         kept = ALTERNATIVES.get(descriptor.name, ())
         chosen = self._rng.choice(kept) if kept else ()
@@ -79,7 +79,7 @@ class Requests:
         return self._rng.choice(known)
 
     def spoil(self, message: Message) -> None:
-        """One thing in it, however deep, becomes something else."""
+        """Corrupt one random field, at any depth."""
         places = list(_places(message))
         if not places:
             return
@@ -98,7 +98,7 @@ class Requests:
             setattr(owner, field.name, self._rng.choice(EXTREMES[field.type]))
 
     def _spoil_list(self, held: Any, field: Field) -> None:
-        """Nothing in it, something odd, or the same many times."""
+        """Clear the list, append an unusual element, or repeat one element many times."""
         rng = self._rng
         chance = rng.random()
         if chance < 0.2:
@@ -114,7 +114,7 @@ class Requests:
 
 
 def _places(message: Message) -> Iterator[Place]:
-    """Every field, and those within what is set; of long lists the first few."""
+    """Yield every field, including those of nested messages that are set. Only the first items of a list count."""
     for field in message.DESCRIPTOR.fields:
         yield message, field
         if field.message_type is None or _is_map(field):

@@ -31,7 +31,7 @@ from tests.fuzz.grpc_listener.witness import Witness
 
 AT_ONCE = 32
 OVER_A_SOCKET = 50
-"""One input of so many."""
+"""One in this many inputs is sent over a socket."""
 LOOK_EVERY_S = 2.0
 TELL_EVERY_S = 30.0
 
@@ -46,7 +46,7 @@ class RandomCalls:
         self._members = Members()
 
     async def run(self, services: Mapping[str, object], address: str) -> None:
-        """Until there are no more."""
+        """Make calls until the inputs run out."""
         inside = Insider(services, self._members)
         async with grpc.aio.insecure_channel(address) as channel:
             outside = Outsider(channel)

@@ -18,16 +18,16 @@ STEADY: Mapping[str, Mapping[str, str]] = {
     "t2": {"compression.type": "gzip", "message.timestamp.type": "LogAppendTime"},
     "t3": {"records.check.enable": "true", "retention.bytes": "100000", "segment.bytes": "10000"},
 }
-"""Topics that are there all the time: what is asked of them gets furthest."""
+"""Topics that always exist. Requests for them reach the most code."""
 PARTITIONS = 3
 FLEETING = ("t4", "t5")
-"""Topics that come and go."""
+"""Topics that the fuzzer creates and deletes."""
 TOPICS = (*STEADY, *STEADY, *FLEETING)
 GROUPS = tuple(f"g{number}" for number in range(20))
 MEMBERS = ("m0", "m1", "m2")
 EPOCH = -1_000_007
-"""Stands for the member's epoch."""
-# With these nothing would be taken any more, or each record would be a file that stays open.
+"""A placeholder for the member's current epoch."""
+# Fuzzing these settings would make the node reject all records, or keep a file open for each record.
 _SPARED = (
     "segment.",
     "log.segment",
@@ -107,7 +107,7 @@ RIGHT: Mapping[str, Sequence[Any]] = {
     "correlation_id": (1, 2, 3),
     "unset": (*(key for key, _ in SETTINGS), *RATES),
 }
-"""By message and field, or by field alone."""
+"""The keys are a message and a field, or only a field."""
 
 _INT32 = (-(2**31), -2, -1, 0, 1, 2, 100, 70_000, 2**31 - 1)
 _TEXTS = (

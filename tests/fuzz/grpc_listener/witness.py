@@ -8,7 +8,7 @@ from tests.timeouts import LIMIT_S
 
 TOPIC = "honest"
 PAUSE_S = 0.02
-# Nobody's defaults may touch it.
+# Set explicitly, so that the fuzzer's changes to broker defaults do not affect this topic.
 SETTINGS = {
     "cleanup.policy": "delete",
     "retention.ms": "-1",
@@ -21,7 +21,7 @@ SETTINGS = {
 
 
 class Witness:
-    """acknowledged: how many records, which are their numbers in order."""
+    """Writes the numbers 0, 1, 2, ... to its own topic. `acknowledged` counts the acknowledged records."""
 
     def __init__(self, address: str) -> None:
         self._address = address
@@ -29,12 +29,12 @@ class Witness:
         self.longest_s = 0.0
 
     async def prepare(self) -> None:
-        """Its topic."""
+        """Create the topic."""
         async with Admin(self._address) as admin:
             await admin.create_topic(TOPIC, partitions=1, configs=SETTINGS)
 
     async def write(self) -> None:
-        """One record after the other, until cancelled. Raises what the producer raises."""
+        """Write one record at a time until cancelled. Raises the producer's errors."""
         loop = asyncio.get_running_loop()
         async with Producer(self._address, delivery_timeout_s=LIMIT_S) as producer:
             for number in itertools.count():
@@ -45,7 +45,7 @@ class Witness:
                 await asyncio.sleep(PAUSE_S)
 
     async def check(self, address: str) -> None:
-        """All that was acknowledged is there, once and in order. The last may be, though nobody was told."""
+        """Check that all acknowledged records exist once and in order. An unacknowledged one may follow them."""
         found: list[int] = []
         async with asyncio.timeout(LIMIT_S), Consumer(address) as consumer:
             consumer.assign([TopicPartition(TOPIC, 0)])

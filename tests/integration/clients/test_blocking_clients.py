@@ -69,7 +69,7 @@ def _create(cluster: LocalCluster, topic: str, partitions: int = 1, **configs: s
 
 
 def test_all_that_was_sent_is_there_at_the_end_and_in_order(cluster: LocalCluster) -> None:
-    """Four threads, a buffer that is often full, and nobody looks at a future."""
+    """Four threads send, the buffer is often full, and no thread waits for a future."""
     _create(cluster, "ends", partitions=3)
     with ottla.sync.Producer(cluster.bootstrap, buffer_memory=200_000) as producer:
 
@@ -86,7 +86,7 @@ def test_all_that_was_sent_is_there_at_the_end_and_in_order(cluster: LocalCluste
 
 
 def test_a_record_that_is_too_large_is_refused_by_send(cluster: LocalCluster) -> None:
-    """And small ones are never put together to something that is."""
+    """Also, small records are never combined into a batch that is too large."""
     _create(cluster, "small", max_message_bytes="2000")
     with ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer:
         with pytest.raises(RecordTooLargeError, match=r"max\.message\.bytes"):
@@ -97,7 +97,7 @@ def test_a_record_that_is_too_large_is_refused_by_send(cluster: LocalCluster) ->
 
 
 def test_a_running_producer_hears_of_new_limits_and_partitions(cluster: LocalCluster) -> None:
-    """It said to raise the limit, and went on refusing until it was started again."""
+    """Regression: the producer advised raising the limit, but then kept rejecting records until it was restarted."""
     _create(cluster, "altered", max_message_bytes="2000")
     with ottla.sync.Admin(cluster.bootstrap) as admin, ottla.sync.Producer(cluster.bootstrap, linger_ms=50) as producer:
         producer.send_and_wait("altered", b"x")
@@ -120,7 +120,7 @@ def test_a_running_producer_hears_of_new_limits_and_partitions(cluster: LocalClu
 
 
 def _in_the_end(attempt: Callable[[], object]) -> None:
-    """Each node hears of a change by itself, a moment after the controller."""
+    """Retry until the attempt succeeds, because each node learns of a change a moment after the controller."""
     until_s = time.monotonic() + LIMIT_S
     while True:
         try:
@@ -148,7 +148,7 @@ def test_records_without_a_key_are_spread(cluster: LocalCluster) -> None:
 def test_after_a_fork_clients_work_or_say_why_not(
     cluster: LocalCluster, tmp_path: Path, when: str, says: list[str]
 ) -> None:
-    """gunicorn --preload, Celery's prefork."""
+    """Programs fork like this with gunicorn --preload or Celery's prefork pool."""
     _create(cluster, f"forked-{when}")
     program = tmp_path / "program.py"
     program.write_text(FORKED)
@@ -164,7 +164,7 @@ def test_after_a_fork_clients_work_or_say_why_not(
 
 
 def test_on_revoked_can_commit_during_close(cluster: LocalCluster) -> None:
-    """`on_revoked` is called within `close`, and the program keeps there what it has done (Java's `close`)."""
+    """`close` calls `on_revoked`, where the program commits its progress (like Java's `close`)."""
     _create(cluster, "revoked")
     with ottla.sync.Producer(cluster.bootstrap) as producer:
         for _ in range(10):

@@ -39,7 +39,7 @@ def test_a_cancelled_consumer_commits_only_if_it_was_polling(cluster: LocalClust
                         at_work.set()
                         await asyncio.Event().wait()
                     if record.offset == 9:
-                        # The next thing it does is to ask for more.
+                        # The consumer polls again before this callback runs.
                         asyncio.get_running_loop().call_soon(waiting.set)
 
         async def cancelled(when: asyncio.Event) -> int | None:

@@ -15,7 +15,7 @@ LIMIT_S = 60.0
 
 
 def test_a_reader_goes_on_with_the_next_leader(own_cluster: LocalCluster) -> None:
-    """Nothing is sent on its connection, so only pings can tell; it stood still until the leader woke."""
+    """The reader's connection is idle, so only pings detect the pause. It used to hang until the pause ended."""
 
     async def scenario() -> float:
         bootstrap = own_cluster.bootstrap

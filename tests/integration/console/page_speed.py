@@ -21,7 +21,7 @@ from tests.integration.console.tab import ConsoleTab, launched_browser
 
 TOPICS = 2000
 BROWSER_START_MS = 2000
-"""Chromium is busy with itself for a moment after its start."""
+"""Chromium is busy initializing for a moment after it starts."""
 PAINTS = """async () => {
     while (!document.querySelector(".stats")) await new Promise(requestAnimationFrame);
     await new Promise(requestAnimationFrame);

@@ -43,7 +43,7 @@ class SecureConsole:
         self._tls = ssl.create_default_context(cafile=self.cluster.security.ca)
 
     def address(self, node_id: int) -> str:
-        """Return the host and port that a browser is told."""
+        """Return the host and port that the node advertises to browsers."""
         http = self.cluster.node(node_id).http
         return http if node_id == 1 else http.replace("127.0.0.1", "localhost")
 
@@ -66,7 +66,7 @@ class SecureConsole:
             yield client.getresponse()
 
     def ask(self, node_id: int, method: str, path: str, headers: Mapping[str, str], body: object = None) -> ApiAnswer:
-        """Of a stream, return the first event after its ticks; a failure has its own status."""
+        """Send a request. For a stream, return the first event that is not a tick; a failure has its own status."""
         with self.opened(node_id, method, path, headers, body) as response:
             if response.headers["Content-Type"] == "text/event-stream":
                 event = json.loads(next(line for line in response if line.startswith(b"data: {"))[len("data: ") :])

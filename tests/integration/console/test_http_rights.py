@@ -44,7 +44,7 @@ FILTERED = {
     "POST /groups/{group}/dead-letters/{number}/value": 404,
     "GET /groups/{group}/retries/{topic}/{partition}/{offset}": 404,
 }
-"""These leave out what the caller may not see, and have this status if nothing is left."""
+"""These routes omit what the caller may not see, and return this status if nothing is left."""
 
 
 @pytest.fixture(scope="module")
@@ -74,7 +74,7 @@ def new_user(admin: OperationsClient, name: str, rights: Mapping[Any, Sequence[s
 
 
 def ask_api(user: OperationsClient, names: Mapping[str, str], only: str = "") -> dict[str, OperationAnswer]:
-    """Ask all operations of the console, or those whose name begins with `only`."""
+    """Call all operations of the console, or those whose name begins with `only`."""
     routes = {key: each for key, each in ROUTES.items() if key not in (LOGIN, LIVE) and key.startswith(only)}
     return {key: user.ask_listener(each.method, *sample_request(each, names)) for key, each in routes.items()}
 
@@ -82,7 +82,7 @@ def ask_api(user: OperationsClient, names: Mapping[str, str], only: str = "") ->
 def ask_pages_and_calls(
     admin: OperationsClient, user: OperationsClient, names: Mapping[str, str]
 ) -> dict[str, OperationAnswer]:
-    """Ask all pages and calls. The node lists them in its answers to unknown ones."""
+    """Request all pages and calls. The node lists them in its error responses for unknown paths."""
     pages = admin.ask_listener("GET", "/metrics/unknown").body["error"].partition("the pages are ")[2].split(", ")
     calls = admin.ask_listener("POST", f"{MESSAGING}/Unknown").body["message"].partition("methods are ")[2].split(", ")
     answers = {each: user.ask_listener("GET", each) for each in pages}
@@ -146,7 +146,7 @@ def test_the_right_to_read_records_allows_no_change(admin: OperationsClient) -> 
     [("producer_byte_rate", 1, "Publish"), ("consumer_byte_rate", 1, "Pull"), ("request_percentage", 0.001, "Publish")],
 )
 def test_a_quota_limits_the_calls_of_its_user(admin: OperationsClient, quota: str, rate: float, call: str) -> None:
-    """The first call uses so much that the next would have to wait too long."""
+    """The first call exceeds the quota so far that the next one is rejected instead of delayed."""
     bodies = {
         "Publish": {"topic": quota, "records": [{"keyText": str(each)} for each in range(2000)]},
         "Pull": {"group": quota, "topics": [quota], "maxWaitMs": 20_000, "ackDeadlineMs": 1000},

@@ -146,7 +146,7 @@ def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalClus
 
 @contextmanager
 def producing(node: LocalCluster, topic: str) -> Iterator[list[int]]:
-    """Send 1,000 records a second. The list has their number afterwards."""
+    """Send 1,000 records a second. Afterwards, the yielded list holds the number of records sent."""
     stop, sent = threading.Event(), [0]
 
     def run() -> None:

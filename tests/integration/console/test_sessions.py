@@ -26,7 +26,7 @@ TOPIC = "payroll"
 
 @pytest.fixture(scope="module")
 def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]:
-    """anna may read the topic; nobody has no rights."""
+    """The user `anna` may read the topic; the user `nobody` has no rights."""
     for made in running_secure_console(tmp_path_factory.mktemp("secure") / "cluster"):
         reading = pb.Acl(
             resource_type=pb.ACL_RESOURCE_TYPE_TOPIC,

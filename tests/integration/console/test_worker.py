@@ -37,7 +37,7 @@ ADMIN = Caller("User:admin", "192.0.2.1", "", "HTTP")
 
 @pytest.fixture(scope="module")
 def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureConsole]:
-    """anna may read the topic, which has a record on each node; nobody has no rights."""
+    """The user `anna` may read the topic, which has a record on each node; the user `nobody` has no rights."""
     for made in running_secure_console(tmp_path_factory.mktemp("worker") / "cluster"):
         reading = pb.Acl(
             resource_type=pb.ACL_RESOURCE_TYPE_TOPIC,
@@ -182,7 +182,7 @@ def test_a_worker_has_no_files_of_its_node_and_ends_when_the_node_is_killed(cons
 
 
 def is_running(process_id: int) -> bool:
-    """A process without a parent that waits for it stays listed, but has no command line."""
+    """A zombie process stays listed in /proc, but has an empty command line."""
     try:
         return bool(Path(f"/proc/{process_id}/cmdline").read_bytes())
     except OSError:

@@ -23,9 +23,9 @@ from tests.timeouts import LIMIT_S
 
 DAY_S = 600.0
 CHECK_S, OUTAGE_S, BAD_RELEASE_S = 90.0, 180.0, 45.0
-"""In a day of ten minutes. A shorter day shortens them, too."""
+"""These durations apply to a day of ten minutes. A shorter day scales them down."""
 PAUSE_S = 4.0, 14.0
-"""Between two faults, however short the day is: processes need some seconds to start."""
+"""The pause between two faults. A shorter day does not scale it, because processes need some seconds to start."""
 AWAY_S, FROZEN_S = (1.0, 10.0), (1.0, 60.0)
 """How long a node or the database is down, and a process is frozen. Workers lose their partitions after 45 s."""
 MACHINES = 2
@@ -99,7 +99,7 @@ class Day:
         return done.stdout
 
     async def _pause(self, seconds: float) -> None:
-        """Wait for a part of the day."""
+        """Sleep for a duration that is scaled to the length of the day."""
         await asyncio.sleep(seconds * self._factor)
 
     def _open_shop(self) -> None:
@@ -166,7 +166,7 @@ class Day:
             self.timeline.add("the cluster is up again")
 
     async def _break_things(self) -> None:
-        """Something every few seconds."""
+        """Inject a random fault every few seconds."""
         faults: list[Callable[[], Coroutine[Any, Any, None]]] = [
             *[self._kill_worker] * 4,
             *[self._freeze_worker] * 2,
@@ -181,7 +181,7 @@ class Day:
             fault = self._rng.choice(faults)
             if fault in (self._kill_node, self._freeze_node) and self._cluster_lock.locked():
                 fault = self._kill_worker
-            # It comes to its end, also if the day does.
+            # Shielded, so that the fault runs to completion even if the day ends.
             await asyncio.shield(self._background.create_task(fault()))
 
     async def _kill_worker(self) -> None:

@@ -8,7 +8,7 @@ from tests.integration.day.books import Books, Counts
 
 
 class Event(NamedTuple):
-    """at_s: since the shop opened. fault: its kind, or "" if nothing is broken by it."""
+    """at_s: the time since the shop opened. fault: the kind of fault, or "" if the event is not a fault."""
 
     at_s: float
     what: str

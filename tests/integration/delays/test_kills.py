@@ -25,18 +25,18 @@ CONFIGS = {"message.timestamp.type": "LogAppendTime", "min.insync.replicas": "2"
 
 
 async def keeper_of(admin: ottla.Admin, topic: str) -> int:
-    """The node that keeps what is for partition 0 of a topic."""
+    """Return the node that stores the delayed records for partition 0 of a topic."""
     (delays,) = await admin.topics([DELAYS_TOPIC])
     number = partition_for(str(DelayTarget(topic, 0)), len(delays.partitions))
     return next(each.leader_id for each in delays.partitions if each.partition == number)
 
 
 def polled(cluster: LocalCluster, topic: str) -> Iterator[tuple[int, int]]:
-    """Number and time of each record, as a plain consumer gets them."""
+    """Yield the number and timestamp of each record, as a plain Kafka consumer receives them."""
     consumer = Consumer(
         {
             "bootstrap.servers": ",".join(node.kafka for node in cluster.nodes),
-            # It commits nothing: a group would read again when its coordinator dies.
+            # The consumer does not join the group, because a member would reread records when its coordinator dies.
             "group.id": "nobody",
             "enable.auto.commit": False,
             "log_level": 0,

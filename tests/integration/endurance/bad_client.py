@@ -38,26 +38,26 @@ class BadClient:
         self.name = f"bad{rng.randrange(GROUPS)}"
 
     def consume_without_acks(self) -> None:
-        """Leaves with records that nobody has acknowledged."""
+        """Disconnect without acknowledging the received records."""
         subscription = pb.Subscription(group=self.name, topics=[self._topic])
         stream = self.listener.Consume(iter([pb.ConsumeRequest(subscribe=subscription)]), timeout=3)
         next(stream)
         stream.cancel()
 
     def leave_while_pulling(self) -> None:
-        """The deadline is over long before the node would answer."""
+        """The deadline expires long before the node would answer."""
         self.listener.Pull(pb.PullRequest(group=self.name, topics=[self._topic]), timeout=0.2)
 
     def publish_too_much(self) -> None:
-        """No topic takes it."""
+        """Publish a record that is too large for any topic."""
         self._publish(bytes(TOO_LARGE), timeout=5)
 
     def publish_in_a_hurry(self) -> None:
-        """Nobody waits for the answer."""
+        """Give up before the response can arrive."""
         self._publish(b"hurry", timeout=0.002)
 
     def publish_nonsense(self) -> None:
-        """A record whose key is given twice."""
+        """Publish a record that has both `key` and `key_text`."""
         record = log_pb2.Record(key=b"a", key_text="b", value=b"nonsense")
         self.listener.Publish(pb.PublishRequest(topic="bad", records=[record]), timeout=5)
 
@@ -82,7 +82,7 @@ class BadClient:
             opened.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
 
     def send_noise_to_kafka(self) -> None:
-        """Frames that are no requests."""
+        """Send a frame of random bytes."""
         host, port = self._kafka.split(":")
         with socket.create_connection((host, int(port)), timeout=5) as opened:
             noise = self._rng.randbytes(1000)
@@ -90,14 +90,14 @@ class BadClient:
             opened.recv(100)
 
     def join_a_group_and_forget_it(self) -> None:
-        """A member that never leaves."""
+        """Join a group and never leave it."""
         settings = {"bootstrap.servers": self._kafka, "group.id": self.name}
         consumer = confluent_kafka.Consumer(settings | {"auto.offset.reset": "earliest"})
         consumer.subscribe([self._topic])
         consumer.poll(2)
 
     def ways(self) -> list[Callable[[], None]]:
-        """All of them."""
+        """Return all ways to misbehave."""
         return [
             self.consume_without_acks,
             self.leave_while_pulling,
@@ -112,7 +112,7 @@ class BadClient:
 
 
 def main(seed: str, topic: str, address: str, http_address: str, kafka: str) -> None:
-    """Until killed."""
+    """Misbehave until the process is killed."""
     rng = random.Random(seed)
     client = BadClient(rng, topic, kafka, http_address)
     with grpc.insecure_channel(address) as channel:

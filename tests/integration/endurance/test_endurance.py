@@ -46,7 +46,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(DUR
 
 
 def start_nodes(cluster: LocalCluster) -> None:
-    """Start the nodes that do not run. The size of a node depends on how it was started, so this is the only way."""
+    """Start the nodes that are down. Always use this, because a node's memory use depends on how it was started."""
     command = [sys.executable, "-m", "ottla", "local", "up", "--dir", str(cluster.folder)]
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
@@ -54,7 +54,7 @@ def start_nodes(cluster: LocalCluster) -> None:
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Three nodes as processes. They have reason to complain: their logs are not judged."""
+    """Three node processes. Their logs are not checked, because the bad clients give them reason to warn."""
     made = LocalCluster.init(tmp_path / "c", base_port=free_base_port(3, random.Random()))
     try:
         start_nodes(made)
@@ -64,7 +64,7 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 class Publisher:
-    """Publishes over gRPC at all nodes in turn; a request that has no answer is sent again with its id."""
+    """Publishes over gRPC to all nodes in turn. An unanswered request is resent with the same id."""
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._channels = [grpc.insecure_channel(each.grpc) for each in cluster.nodes]
@@ -72,7 +72,7 @@ class Publisher:
         self.acknowledged: list[str] = []
 
     def run(self, over: threading.Event) -> None:
-        """Until then."""
+        """Publish until `over` is set."""
         while not over.is_set():
             name = f"grpc {uuid4()}"
             record = log_pb2.Record(key_text=name, value_text=name)
@@ -83,7 +83,7 @@ class Publisher:
                 except grpc.RpcError as error:
                     if error.code() is grpc.StatusCode.INVALID_ARGUMENT:
                         raise
-                    # A node that is gone, busy or leaving: another one settles it.
+                    # The node is down, busy or shutting down, so retry at the next one.
                     over.wait(PAUSE_S)
                 else:
                     break
@@ -108,7 +108,7 @@ class KafkaPublisher:
         self.refused: list[str] = []
 
     def run(self, over: threading.Event) -> None:
-        """Until then."""
+        """Publish until `over` is set."""
         while not over.is_set():
             name = f"kafka {uuid4()}"
             self._producer.produce(TOPIC, name, name, on_delivery=self._delivered)
@@ -126,7 +126,7 @@ class KafkaPublisher:
 
 
 def behave_badly(cluster: LocalCluster, over: threading.Event, seed: int) -> None:
-    """One bad client after the other, at all nodes in turn, each killed after a while."""
+    """Run one bad client at a time, against all nodes in turn, and kill each after a while."""
     rng = random.Random(seed)
     nodes = itertools.cycle(cluster.nodes)
     for _ in range(seed):
@@ -156,7 +156,7 @@ class Memory:
         self._cluster = cluster
 
     def now(self) -> dict[int, float]:
-        """By node id."""
+        """Return the current sizes by node id."""
         found = {}
         for node in self._cluster.nodes:
             status = Path(f"/proc/{processes.pid(node)}/status").read_text(encoding="ascii")
@@ -165,7 +165,7 @@ class Memory:
         return found
 
     def usual(self, seconds: float) -> dict[int, float]:
-        """The sizes between large requests, which may be in progress for half of the time: the first deciles."""
+        """Return each node's 10th percentile size. This ignores large requests, which may run half the time."""
         ends_s = time.monotonic() + seconds
         found = defaultdict(list)
         while time.monotonic() < ends_s:
@@ -185,7 +185,7 @@ def restarted(cluster: LocalCluster, node_id: int) -> float:
 
 
 def kept(bootstrap: str, count: int) -> Counter[str]:
-    """The values of the topic, until so many have come or no more do."""
+    """Count the topic's values, until `count` records have been read or the time limit expires."""
     found: Counter[str] = Counter()
     with Consumer(bootstrap) as consumer:
         consumer.assign([(TOPIC, each) for each in range(PARTITIONS)])
@@ -207,7 +207,7 @@ def test_nodes_stay_small_stop_soon_and_lose_nothing(cluster: LocalCluster) -> N
         working = [threads.submit(each.run, over) for each in publishers]
         working += [threads.submit(behave_badly, cluster, over, number) for number in range(BAD_CLIENTS)]
         try:
-            # Until each node has met all that bad clients do, it grows.
+            # Warm up: a node's memory grows until it has seen every kind of bad request.
             time.sleep(FIRST_S / 2)
             first = memory.usual(FIRST_S / 2)
             nodes = itertools.cycle(each.node_id for each in cluster.nodes)
@@ -226,8 +226,8 @@ def test_nodes_stay_small_stop_soon_and_lose_nothing(cluster: LocalCluster) -> N
     assert len(acknowledged) > DURATION_S
     found = kept(cluster.bootstrap, len(acknowledged))
     assert not acknowledged - found.keys(), "acknowledged records are lost"
-    # librdkafka may send a batch to a new leader before those that the old one has refused. It then takes another epoch
-    # for all of them, and one that was appended all the same is there twice (its log: "skipped sequence numbers").
+    # librdkafka may send a batch to a new leader before the batches that the old leader rejected. It then bumps its
+    # epoch for all of them, which duplicates any that had been appended (its log: "skipped sequence numbers").
     doubled = [each for each, count in found.items() if count > 1]
     assert all(each.startswith("kafka") for each in doubled), "records are there twice"
     assert max(stops_s) < STOP_S_MAX

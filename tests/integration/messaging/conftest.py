@@ -12,8 +12,8 @@ from ottla.v1 import messaging_pb2_grpc as rpc
 
 @pytest.fixture
 def listeners(ottla_cluster: Cluster) -> Iterator[list[Any]]:
-    """A client of each node, which knows no other."""
-    # Else it would share a connection with earlier tests, which may wait to try again where a node was dead.
+    """One client per node, connected only to that node."""
+    # Otherwise it would share a connection with earlier tests, which may still be backing off from a dead node.
     options = [("grpc.use_local_subchannel_pool", 1)]
     channels = [grpc.insecure_channel(each, options) for each in ottla_cluster.grpc.split(",")]
     yield [rpc.MessagingServiceStub(channel) for channel in channels]

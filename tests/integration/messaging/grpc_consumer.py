@@ -45,11 +45,11 @@ class Stream:
         self._say.put(pb.ConsumeRequest(**fields))
 
     def ack(self, records: Iterable[pb.ReceivedRecord]) -> None:
-        """They are done."""
+        """Acknowledge the records."""
         self.say(ack=[each.ack_id for each in records])
 
     def half_close(self) -> None:
-        """Say nothing more."""
+        """Close the sending side of the stream."""
         self._say.put(None)
 
     @property
@@ -59,11 +59,11 @@ class Stream:
 
     @property
     def texts(self) -> list[str]:
-        """Values of all that has come, in order."""
+        """The values of all received records, in order."""
         return [each.record.value_text for each in self.records]
 
     def until(self, condition: Callable[[], object]) -> None:
-        """Wait; fails when the call ends before."""
+        """Wait for a condition. Fails if the call ends with an error first."""
         ends_s = time.monotonic() + LIMIT_S
         while not condition():
             assert self.ended is None, self.ended
@@ -71,17 +71,17 @@ class Stream:
             time.sleep(0.002)
 
     def take(self, count: int) -> list[pb.ReceivedRecord]:
-        """The first records, as soon as there are so many."""
+        """Wait for the first `count` records, and return them."""
         self.until(lambda: len(self.records) >= count)
         return self.records[:count]
 
     def end(self) -> grpc.RpcError | None:
-        """Wait until the server has ended the call; returns its refusal, if it was one."""
+        """Wait until the server has ended the call. Returns its error, if any."""
         self._thread.join(LIMIT_S)
         assert not self._thread.is_alive(), "the call goes on"
         return self.ended
 
     def cancel(self) -> None:
-        """As if the client had died."""
+        """Cancel the call, as if the client had died."""
         self._call.cancel()
         self._thread.join(LIMIT_S)

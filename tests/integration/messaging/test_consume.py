@@ -81,7 +81,7 @@ def test_a_record_waits_in_the_retry_log_while_its_consumers_change(
     publish(listeners[0], topic, "a", "a1", "a2")
     first = Stream(listeners[0], group, [topic])
     (a1,) = first.take(1)
-    # Longer than a record stays in memory.
+    # The delay is longer than a record stays in memory.
     first.say(nack=[pb.Nack(ack_id=a1.ack_id, delay_ms=6000)])
     retry_log_topic = topic_names.retry_log(group, topic)
     ottla_cluster.wait_until(lambda: len(ottla_cluster.read(retry_log_topic, 3)) == 3)
@@ -201,7 +201,7 @@ def test_a_drained_stream_ends_well(ottla_cluster: Cluster, listeners: list[Any]
 
 
 def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """The members of a group say nothing for a quarter of an hour when they are not asked."""
+    """Unless the coordinator prompts them, the members of a group send nothing for over 15 minutes."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "before")
     stream = Stream(listeners[0], group, [topic])
@@ -217,7 +217,7 @@ def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[An
 
 
 def test_a_half_closed_stream_still_receives_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """As grpcurl does, which ends its side with its last message."""
+    """grpcurl does this: it half-closes the stream after its last message."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     publish(listeners[0], topic, "a", "a1")
     stream = Stream(listeners[0], group, [topic])
@@ -243,7 +243,7 @@ def test_a_half_close_releases_unacknowledged_records(ottla_cluster: Cluster, li
 
 
 def refused(stream: Stream) -> tuple[grpc.StatusCode, str, str]:
-    """Status, reason and sentence."""
+    """Return the status code, reason and message of the stream's error."""
     error = stream.end()
     assert error is not None
     status = rpc_status.from_call(error)  # type: ignore[arg-type]
@@ -310,7 +310,7 @@ def test_a_record_that_the_client_does_not_take_becomes_a_dead_letter_and_others
 
 @pytest.mark.extended
 def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(ottla_cluster: Cluster) -> None:
-    """The client takes less than it has told: its gRPC ends the call, and the node does not hear why."""
+    """The client's real size limit is lower than it declared. gRPC ends the call without telling the node why."""
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
     options = [("grpc.max_receive_message_length", 100_000), ("grpc.use_local_subchannel_pool", 1)]
     seen: Counter[str] = Counter()
@@ -327,7 +327,7 @@ def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(o
                 records = stream.records[done:]
                 done += len(records)
                 seen.update(each.record.value_text for each in records)
-                # Few at first: most records are out when the stream ends. The last delivery waits until none is.
+                # Ack few at first, so most are in flight when the stream ends. A last delivery waits until none is.
                 stream.ack(each for each in records if each.delivery > 1 or streams > 2)
                 time.sleep(0.002)
             stream.cancel()

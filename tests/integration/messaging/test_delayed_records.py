@@ -37,7 +37,7 @@ def at(wall_ms: int) -> Timestamp:
 
 
 def test_a_delayed_record_is_seen_when_it_is_due(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """By each node, and by a delay as by a time; what is sent for now does not wait for it."""
+    """This holds at each node, for `delay_ms` and for `deliver_at`. A record without a delay does not wait for it."""
     topic = ottla_cluster.topic(partitions=3, configs=STAMPED)
     due_ms, delayed = now_ms() + DELAY_MS, [(partition_for_key(b"a", 3), -1)]
     for number, listener in enumerate(listeners):
@@ -61,7 +61,7 @@ def test_a_past_time_is_due_at_once(ottla_cluster: Cluster, listeners: list[Any]
 
 
 def test_a_repeated_delayed_request_is_stored_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """While it waits, and when it has been delivered."""
+    """The request is repeated both before and after the record is delivered."""
     topic = ottla_cluster.topic()
     sent = request(topic, "once", name=str(uuid.uuid4()), delay_ms=DELAY_MS)
     for listener in range(6):
@@ -125,7 +125,7 @@ def test_the_pages_program_does_what_it_says(
 @pytest.mark.extended
 @pytest.mark.ottla(fresh=True)
 def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """The node that keeps them is killed when they are taken, and the next one when they are due."""
+    """The node that stores the records is killed while they are published, and its successor while they are due."""
     topic = ottla_cluster.topic(configs=STAMPED)
     publish_with_retries(listeners, 0, request(topic, "warm", delay_ms=1))
     ottla_cluster.read(topic, 1)
@@ -136,7 +136,7 @@ def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: 
     def work(worker: int) -> None:
         for _ in range(REQUESTS // WORKERS):
             number = next(numbers)
-            # Some every ten milliseconds: whenever the node dies, some are on their way.
+            # One record is due every 10 ms, so some are being delivered whenever the node dies.
             sent = request(topic, f"{number}", name=str(uuid.uuid4()), deliver_at=at(due_ms + 10 * number))
             publish_with_retries(listeners, worker, sent)
 

@@ -17,12 +17,12 @@ from ottla.v1 import messaging_pb2_grpc as rpc
 from tests.integration.messaging.grpc_consumer import Stream
 
 OVERHEAD_BYTES = 200
-"""Of a batch with one record."""
+"""The overhead of a batch with one record."""
 
 
 def opened(listener: Any, group: str, topic: str) -> Stream:
-    """A stream that brings records. Three nodes in one process may lose their leases while they copy 16 MB: then a
-    client has to open it again, as the status says.
+    """Return a stream that has received records. Three nodes in one process may lose their leases while they copy 16
+    MB. The stream then ends with UNAVAILABLE, and the client must reopen it.
     """
     while True:
         stream = Stream(listener, group, [topic], max_response_bytes=2 * MAX_BATCH_BYTES)

@@ -23,13 +23,13 @@ from ottla.v1 import messaging_pb2 as pb
 from tests.timeouts import LIMIT_S
 
 AGAIN = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
-"""The second is what gRPC's server says to whom it has not taken up when it ends."""
+"""A gRPC server that shuts down returns CANCELLED for calls that it has not started to handle."""
 REQUESTS = 1000
 WORKERS = 10
 
 
 def request(topic: str, *texts: str, key: str = "", name: str = "", **others: Any) -> Any:
-    """One with a record for each text."""
+    """Return a request with a record for each text."""
     records = [log_pb2.Record(key_text=key, value_text=text) for text in texts]
     return pb.PublishRequest(topic=topic, records=records, request_id=name, **others)
 
@@ -40,7 +40,7 @@ def places(answer: pb.PublishResponse) -> list[tuple[int, int]]:
 
 
 def publish_with_retries(listeners: Sequence[Any], first: int, sent: pb.PublishRequest) -> pb.PublishResponse:
-    """Send it to one node after the other as long as that may help, as gRPC's retry policy does."""
+    """Send the request to each node in turn while the error is retriable, as gRPC's retry policy does."""
     for listener in itertools.islice(itertools.cycle(listeners), first, None):
         try:
             return listener.Publish(sent, timeout=LIMIT_S)  # type: ignore[no-any-return]
@@ -81,7 +81,7 @@ def test_each_node_takes_each_record(ottla_cluster: Cluster, listeners: list[Any
 
 
 def test_a_repeated_request_gets_its_original_offsets(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """At every node, also when the leader that took it is dead; in another topic it is another request."""
+    """This holds at every node, even after the original leader has died. Request ids are scoped to a topic."""
     topic, other = ottla_cluster.topic(), ottla_cluster.topic()
     listeners[0].Publish(request(topic, "before"))
     sent = request(topic, "one", "two", name=str(uuid.uuid4()))
@@ -98,7 +98,7 @@ def test_a_repeated_request_gets_its_original_offsets(ottla_cluster: Cluster, li
 
 
 def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """While the followers are slow: it is neither appended again nor answered before they have it."""
+    """While the followers are slow, a repeat is neither appended again nor answered before they have the record."""
     topic = ottla_cluster.topic()
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="again and again")
@@ -212,7 +212,7 @@ def test_a_permanent_error_states_its_reason(ottla_cluster: Cluster, listeners: 
 
 
 def test_a_request_too_large_to_forward_is_rejected_at_once(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """It was sent again and again until its deadline, and each attempt took its size in memory."""
+    """Regression: the request was retried until its deadline, and each attempt used its size in memory."""
     topic = ottla_cluster.topic()
     sent = request(topic, "x" * (FRAME_BYTES_MAX + 1))
     for listener in listeners:
@@ -227,7 +227,7 @@ def test_a_request_too_large_to_forward_is_rejected_at_once(ottla_cluster: Clust
 def test_a_request_that_times_out_is_retriable(
     ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Before the deadline, which would tell nothing: too few replicas are in sync."""
+    """Too few replicas are in sync. The node answers before the deadline, because a bare timeout explains nothing."""
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="later")
@@ -254,7 +254,7 @@ def test_a_stopping_node_redirects_its_clients(ottla_cluster: Cluster, listeners
         leader = ottla_cluster.leader_of(topic)
         asked = next(node for node in ottla_cluster.nodes if node != leader and _serves(listeners[node - 1]))
         waiting = listeners[asked - 1].Publish.future(request(topic, "two"), timeout=LIMIT_S)
-        # Behind it on the same connection: the node has taken up both when it answers.
+        # This call follows on the same connection, so its response shows that the node has received both.
         assert _serves(listeners[asked - 1], LIMIT_S)
         with ottla_cluster.kill(asked):
             assert refusal(waiting.result) == (grpc.StatusCode.UNAVAILABLE, "BROKER_NOT_AVAILABLE", True)

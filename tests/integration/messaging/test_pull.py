@@ -20,19 +20,19 @@ TOO_MANY = 100
 
 
 def publish(listener: Any, topic: str, keys: Iterable[str]) -> None:
-    """A record of each key, with its place as its value."""
+    """Publish a record for each key, with its index as the value."""
     records = [log_pb2.Record(key_text=key, value_text=str(place)) for place, key in enumerate(keys)]
     listener.Publish(pb.PublishRequest(topic=topic, records=records))
 
 
 def pull(listener: Any, group: str, *topics: str, **wanted: Any) -> Sequence[pb.ReceivedRecord]:
-    """One poll."""
+    """Make one Pull call and return its records."""
     request = pb.PullRequest(group=group, topics=topics, text=True, **wanted)
     return listener.Pull(request, timeout=LIMIT_S).records  # type: ignore[no-any-return]
 
 
 def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:
-    """Their values."""
+    """Return the records' values."""
     return [each.record.value_text for each in records]
 
 
@@ -53,7 +53,7 @@ def test_any_node_serves_pulls_and_acks(ottla_cluster: Cluster, listeners: list[
 
 
 def test_an_abandoned_pull_gets_no_records(ottla_cluster: Cluster, listeners: list[Any]) -> None:
-    """At whichever node it waited, the next one gets the record at once, as if nobody had been there."""
+    """Whichever node the abandoned call waited at, the next Pull gets the record at once, as a first delivery."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()
     pull(listeners[0], group, topic, max_wait_ms=SHORT_MS)
     for listener in listeners:
@@ -61,7 +61,7 @@ def test_an_abandoned_pull_gets_no_records(ottla_cluster: Cluster, listeners: li
         with pytest.raises(grpc.FutureTimeoutError):
             waiting.result(SHORT_MS / 1000)
         waiting.cancel()
-        # The node that it waited at passes on its end before this call.
+        # The node where the call waited forwards the cancellation before this call.
         assert not pull(listener, group, max_wait_ms=SHORT_MS)
         publish(listeners[0], topic, "a")
         (record,) = pull(listeners[0], group)

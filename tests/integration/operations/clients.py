@@ -25,7 +25,7 @@ class Clients:
         self._progress = asyncio.Event()
 
     async def leader(self) -> int:
-        """The node that they write to and read from."""
+        """Return the partition leader, which the clients write to and read from."""
         return await leader(self._admin, TOPIC)
 
     async def wait_for_acks(self) -> None:
@@ -58,8 +58,8 @@ class Clients:
 
 @asynccontextmanager
 async def working(grpc: str, kafka: str) -> AsyncIterator[Clients]:
-    """The producer speaks gRPC, the group the Kafka protocol. In the end nothing acknowledged is missing, neither in
-    the log nor at the group.
+    """Run a gRPC producer and a group that uses the Kafka protocol. At the end, every acknowledged record must be in
+    the log, and the group must have read it.
     """
     async with Admin(grpc) as admin:
         await admin.create_topic(TOPIC, partitions=1, replication_factor=3)

@@ -10,7 +10,7 @@ from tests.timeouts import LIMIT_S
 
 
 def ottla(cluster: LocalCluster, line: str) -> str:
-    """A command that succeeds; what it prints."""
+    """Run a command that must succeed, and return its output."""
     done = subprocess.run(
         [sys.executable, "-m", "ottla", *line.split()],
         capture_output=True,

@@ -21,7 +21,7 @@ COMMAND_S = 600
 
 
 class Compose:
-    """A project. `host` is the address that its ports are published at, so that several can run beside each other."""
+    """A compose project. Its ports are published at `host`, so that several projects can run side by side."""
 
     def __init__(
         self, project: str, host: str = "127.0.0.1", file: Path | None = None, overrides: Sequence[Path] = ()
@@ -38,7 +38,7 @@ class Compose:
         return shlex.join(self._words)
 
     def __call__(self, *words: str, stdin: bytes = b"") -> bytes:
-        """Run one command that succeeds; its standard output."""
+        """Run a command that must succeed, and return its standard output."""
         done = subprocess.run(
             [*self._words, *words],
             env={**os.environ, "OTTLA_HOST": self.host},
@@ -51,7 +51,7 @@ class Compose:
         return done.stdout
 
     def ottla(self, node: int, line: str, stdin: bytes = b"") -> str:
-        """A command given in a node's container, without telling it where the cluster is."""
+        """Run `ottla` in a node's container, without a bootstrap address."""
         return self("exec", "-T", f"node{node}", "ottla", *line.split(), stdin=stdin).decode()
 
     def until_it_says(self, node: int, words: str) -> None:
@@ -68,11 +68,11 @@ class Compose:
         return docker("inspect", "-f", form, container)
 
     def are(self, health: str, nodes: Sequence[int]) -> bool:
-        """Whether Docker calls these nodes `healthy`, or `unhealthy`."""
+        """Whether Docker reports this health status (`healthy` or `unhealthy`) for all these nodes."""
         return all(self.inspect(node, "{{.State.Health.Status}}") == health for node in nodes)
 
     async def until(self, health: str, nodes: Sequence[int]) -> None:
-        """Wait until Docker calls them so."""
+        """Wait until Docker reports this health status for all these nodes."""
         async with asyncio.timeout(LIMIT_S):
             while True:
                 if await asyncio.to_thread(self.are, health, nodes):
@@ -82,7 +82,7 @@ class Compose:
 
 @contextmanager
 def removed_afterwards(compose: Compose) -> Iterator[Compose]:
-    """The image is built, and the project is nobody else's: pytest's workers may share out the tests of one file."""
+    """Build the image, and lock the project, because pytest may spread the tests of one file over several workers."""
     build(compose)
     with _alone(compose.project):
         try:
@@ -92,7 +92,7 @@ def removed_afterwards(compose: Compose) -> Iterator[Compose]:
 
 
 def build(compose: Compose) -> None:
-    """Make the image of this checkout."""
+    """Build the image from this checkout."""
     with _alone("image"):
         compose("build", "node1")
 

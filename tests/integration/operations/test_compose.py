@@ -50,7 +50,7 @@ async def _values(bootstrap: str, topic: str, count: int) -> list[bytes]:
 
 
 def _kafka_values(topic: str, count: int) -> list[bytes]:
-    """The same through the Kafka listener of the host's side."""
+    """Read a topic's values through the Kafka listener that is published on the host."""
     consumer = confluent_kafka.Consumer(
         {"bootstrap.servers": KAFKA_HOST, "group.id": "compose", "auto.offset.reset": "earliest"}
     )
@@ -167,10 +167,10 @@ def test_one_variable_opens_the_cluster_to_its_network(compose: Compose) -> None
 
 
 def test_the_monitoring_file_goes_with_the_other(compose: Compose) -> None:
-    """Its images are not ours; what they are given to read is tested with a real Prometheus elsewhere."""
+    """The images are third-party. Other tests check their configuration files with a real Prometheus."""
     both = ("-f", str(ROOT / "docker-compose.monitoring.yml"), "config")
     names = set(compose(*both, "--services").decode().split())
-    # Some releases of compose list the nodes that are started by name only, too.
+    # Some releases of compose also list the nodes that start only on request.
     assert names - {"node4", "node5"} == {"node1", "node2", "node3", "prometheus", "grafana"}
     given = re.findall(r"/\S*/monitoring/[^:\s]+", compose(*both).decode())
     assert len(given) == 4
@@ -186,7 +186,7 @@ def _large_fetch(topic: str) -> bytes:
 
 
 def test_twelve_large_readers_wait_and_nobody_is_killed(compose: Compose) -> None:
-    """Row 50: what they had not read yet was 256 MB, whatever the container was allowed."""
+    """Row 50: unread responses could take 256 MB, regardless of the container's memory limit."""
     name = f"{PROJECT}-small"
     limits = ("--memory", "256m", "--memory-swap", "256m")
     docker("run", "-d", "--name", name, *limits, "-p", "9092:9092", "ottla")

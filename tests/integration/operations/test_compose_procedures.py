@@ -23,7 +23,7 @@ ALL = (1, 2, 3, 4, 5)
 
 @pytest.fixture
 def compose() -> Iterator[Compose]:
-    """Three nodes that serve."""
+    """Three healthy nodes."""
     with removed_afterwards(Compose(PROJECT, HOST)) as project:
         project("up", "-d")
         asyncio.run(project.until("healthy", OLD))

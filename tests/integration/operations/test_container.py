@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(
 def _image() -> Iterator[None]:
     build(Compose("ottla-container"))
     with pytest.MonkeyPatch.context() as patch:
-        # It is an image of others', which removes containers that a killed test has left.
+        # Ryuk is a third-party image that removes the containers that a killed test leaves behind.
         patch.setenv("TESTCONTAINERS_RYUK_DISABLED", "true")
         yield
 

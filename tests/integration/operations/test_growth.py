@@ -33,7 +33,7 @@ def _folder(node: LocalNode) -> Path:
 
 
 def test_one_node_becomes_three_by_an_edit_of_the_list(cluster: LocalCluster) -> None:
-    """Row 40 and 45: and then the topic outlives the first node."""
+    """Row 40 and 45. Afterwards, the topic survives the loss of the first node."""
     first = cluster.node(1)
     listed = str(first.settings()["controller.quorum.voters"])
     whole = first.config.read_text(encoding="utf-8")

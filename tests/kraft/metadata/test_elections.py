@@ -84,7 +84,7 @@ def test_elections_of_unknown_partitions_are_rejected() -> None:
 
 
 def test_without_permission_only_isr_and_elr_members_become_leader() -> None:
-    """I5, KAFKA-4623: whatever other requests follow."""
+    """I5, KAFKA-4623: no later request causes an unclean election either."""
     lab = dead_isr()
     lab.heartbeat(2)
     lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)

@@ -68,7 +68,7 @@ def test_replicas_join_the_elr_only_when_the_isr_falls_below_its_minimum() -> No
 
 
 def test_the_last_isr_member_joins_the_elr() -> None:
-    """I4: so do replicas that leave while the high watermark cannot advance."""
+    """I4: replicas that leave the ISR while the high watermark cannot advance also join the ELR."""
     nobody = after(after(after(HEALTHY, {1, 2}), {1}), set())
     assert (nobody.isr, nobody.elr, nobody.leader) == ((), (1, 2), -1)
     back = after(nobody, {2, 3})
@@ -145,6 +145,6 @@ def test_replicas_are_removed_only_when_the_remaining_ones_are_in_sync() -> None
 
 
 def test_removing_a_replica_increases_the_leader_epoch() -> None:
-    """The leader must reject its subscriptions from then on."""
+    """The leader must reject the removed replica's subscriptions from then on."""
     done = after(HEALTHY, {1, 2, 3}, WantedReplicas(replicas=(1, 2, 3), removing=(3,)))
     assert (done.replicas, done.leader, done.leader_epoch) == ((1, 2), 1, 6)

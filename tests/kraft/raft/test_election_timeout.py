@@ -42,7 +42,7 @@ def test_a_leader_steps_down_before_any_voter_may_start_an_election() -> None:
 
 
 def test_a_node_that_was_paused_reads_its_messages_before_it_starts_an_election() -> None:
-    """Heartbeats of the leader may wait in its sockets. It waits only once, or it would never start an election."""
+    """The leader's heartbeats may be unread in the sockets. The node waits only once, or it would never campaign."""
     bench = Bench()
     bench.follow()
     bench.now_ms = bench.node.next_deadline() + HELD_UP_MS

@@ -1,7 +1,6 @@
-"""Workers of one group in virtual time: real workers, dispatchers and redrives over topics in memory whose appends take
-time, with a coordinator that gives partitions away from those who are silent.
-
-Processes are killed, fall silent and go on as zombies. Equal seeds make equal histories.
+"""Workers of one group in virtual time: real workers, dispatchers and redrives run on in-memory topics whose appends
+take time, and a coordinator reassigns the partitions of silent members. Processes are killed, or fall silent and
+continue as zombies. The same seed gives the same history.
 """
 
 import asyncio
@@ -47,7 +46,7 @@ class Harness:
         self.owners: dict[TopicPartition, SimMember] = {}
 
     def partition(self, topic: str, partition: int) -> MemoryPartition:
-        """It is there from the first look on."""
+        """Return a partition, creating it on first access."""
         found = self.topics.setdefault(topic, [])
         while len(found) <= partition:
             found.append(MemoryPartition())
@@ -59,7 +58,7 @@ class Harness:
         return {where for place, where in enumerate(partitions) if self.members[place % len(self.members)] is member}
 
     def expire(self, member: "SimMember") -> None:
-        """Nobody has heard of it for a session: others get its partitions."""
+        """Expire a member's session, so that other members get its partitions."""
         if member in self.members:
             self.members.remove(member)
         for where in [where for where, owner in self.owners.items() if owner is member]:
@@ -89,7 +88,7 @@ class Process:
         return self
 
     def kill(self) -> None:
-        """Nothing that it does has any effect from now on."""
+        """Kill the process: nothing that it does from now on has any effect."""
         self.dead = True
         self.died.set()
         for pipe in self._pipes.values():
@@ -100,7 +99,7 @@ class Process:
             loop.call_later(EXPIRES_S, self._harness.expire, self.member)
 
     async def alive(self) -> None:
-        """A dead process comes no further than here."""
+        """Block forever if the process is dead."""
         if self.dead:
             await asyncio.get_running_loop().create_future()
 
@@ -222,7 +221,7 @@ class SimMember:
         self._paused: set[TopicPartition] = set()
         self._committing = asyncio.Lock()
         self.silent_until_s = 0.0
-        """As a zombie it does not speak to the coordinator, and knows of nothing."""
+        """Until this time the member is a zombie: it has no contact with the coordinator."""
 
     async def subscribe(self, topics: Sequence[str] | Pattern[str], *, listener: object | None = None) -> None:
         self._listener = listener
@@ -280,7 +279,7 @@ class SimMember:
                 del self._harness.owners[where]
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """Commits arrive in their order, as those of the SDK."""
+        """Commits arrive in order, as they do with the SDK."""
         async with self._committing:
             await self._commit(offsets)
 

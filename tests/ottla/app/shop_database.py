@@ -31,7 +31,7 @@ class Row(NamedTuple):
 
 
 class ShopDatabase:
-    """Its tables, which only transactions change."""
+    """The shop's tables, which only transactions change."""
 
     def __init__(self, rng: random.Random) -> None:
         self.rng = rng
@@ -61,7 +61,7 @@ class ShopDatabase:
             made.is_over = True
 
     def place(self, customer: str) -> None:
-        """A change: a new order, and a record about it in the outbox."""
+        """Add an order and its outbox record. Called when a transaction commits."""
         number = 1 + sum(each.customer == customer for each in self.orders)
         order = Order(customer, number)
         self.orders.append(order)
@@ -70,12 +70,12 @@ class ShopDatabase:
         self.outbox.append(Row(row_id, NewRecord(customer.encode(), msgspec.json.encode(order), headers)))
 
     def delete(self, rows: list[Row]) -> None:
-        """A change: the records were sent."""
+        """Delete outbox rows that were sent. Called when a transaction commits."""
         self.outbox = [each for each in self.outbox if each not in rows]
 
 
 class Transaction:
-    """Of one process. It is rolled back when the process or the database crashes."""
+    """A transaction of one process. It is rolled back when the process or the database crashes."""
 
     def __init__(self, database: ShopDatabase, process: Process) -> None:
         self._database = database
@@ -85,7 +85,7 @@ class Transaction:
         self._changes: list[Callable[[], object]] = []
 
     def add(self, change: Callable[[], object]) -> None:
-        """Have this done by the commit."""
+        """Register a change to apply on commit."""
         self._changes.append(change)
 
     async def ask(self) -> None:
@@ -107,7 +107,7 @@ class Transaction:
         return True
 
     async def commit(self) -> None:
-        """The process may end while this is on its way, or the answer is."""
+        """Commit. The process may die while the request or the response is in flight."""
         await self._process.alive()
         self._commits = True
         await asyncio.sleep(self._database.rng.random() * DELAY_S)

@@ -30,7 +30,7 @@ class Order(msgspec.Struct):
 
 
 def orders(count: int, customers: int) -> list[tuple[str, dict[str, object]]]:
-    """Spread over customers, each with its numbers in order."""
+    """Return orders spread evenly over the customers, numbered in sequence per customer."""
     found = []
     for place in range(count):
         customer = f"customer-{place % customers}"
@@ -202,7 +202,7 @@ def test_a_retry_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) ->
             await ottla_cluster.until(lambda: 0 in done, timeout=LIMIT_S)
         async with Admin(ottla_cluster.grpc) as admin:
             await admin.create_partitions(topic, 3)
-        # The cluster's own producer knows of one partition yet.
+        # The fixture's own producer still knows only one partition.
         async with Producer(ottla_cluster.grpc) as producer:
             for key, order in orders(30, 10):
                 await producer.send(topic, msgspec.json.encode(order), key=key.encode())
@@ -232,7 +232,7 @@ def test_a_scheduled_function_runs_once_for_all_workers(ottla_cluster: Cluster) 
             async with worker():
                 await ottla_cluster.until(lambda: len(runs) >= 3, timeout=LIMIT_S)
             seen = len(runs)
-            # One of them has left, and the schedule continues.
+            # One worker has left, and the schedule continues.
             await ottla_cluster.until(lambda: len(runs) >= seen + 2, timeout=LIMIT_S)
 
     asyncio.run(work())

@@ -33,7 +33,7 @@ async def serve(app: App) -> None:
 def test_a_handler_that_cancels_its_task_fails_one_attempt(
     caplog: pytest.LogCaptureFixture, kind: str, waits: bool
 ) -> None:
-    """If it returns without another await, it has succeeded."""
+    """If the handler returns without another await, the attempt succeeds."""
     app, calls = App("billing"), 0
 
     async def charge() -> None:

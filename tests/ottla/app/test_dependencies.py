@@ -17,20 +17,20 @@ MESSAGE = Message("orders", 0, 7, b"ada", b"{}", (), 0, 1)
 
 
 async def call(function: Any) -> Any:
-    """As a handler is called."""
+    """Call a function with its dependencies, in the same way as a handler."""
     dependencies = Dependencies(parameters(function, "handler"), [Message])
     async with dependencies.made({Message: MESSAGE}) as made:
         return await function(**made)
 
 
 class Journal:
-    """Factories that write down what they do."""
+    """Dependency factories that log what they do."""
 
     def __init__(self) -> None:
         self.lines: list[str] = []
 
     async def pool(self) -> AsyncIterator[str]:
-        """Caught by nobody."""
+        """A factory that logs a ValueError and raises it again."""
         self.lines.append("pool opens")
         try:
             yield "pool"
@@ -41,7 +41,7 @@ class Journal:
             self.lines.append("pool closes")
 
     def file(self) -> Iterator[str]:
-        """A plain one, which works in threads."""
+        """A synchronous factory, which runs in a thread."""
         assert threading.current_thread() is not threading.main_thread()
         self.lines.append("file opens")
         yield "file"

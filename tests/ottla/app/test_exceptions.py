@@ -18,7 +18,7 @@ RETRY = Retry(attempts=2, outage_timeout="0s")
 
 
 class AwkwardError(Exception):
-    """Its text needs an attribute that is missing."""
+    """`str()` and `repr()` fail on a missing attribute."""
 
     def __str__(self) -> str:
         return cast("str", self.answer.text)  # type: ignore[attr-defined]
@@ -27,14 +27,14 @@ class AwkwardError(Exception):
 
 
 class NoTextError(Exception):
-    """Its text is no text."""
+    """`__str__` does not return a string."""
 
     def __str__(self) -> str:
         return cast("str", None)
 
 
 def recursion() -> BaseException:
-    """As Python raises it, with its thousand frames."""
+    """Return a real RecursionError, with its thousand frames."""
 
     def deeper(level: int) -> int:
         return deeper(level + 1) + 1
@@ -298,7 +298,7 @@ def test_the_reason_of_a_single_exception_in_a_group_is_that_exception() -> None
 
 
 def test_a_wrapped_async_handler_is_awaited() -> None:
-    """A decorator that is not async hides that the function is."""
+    """A synchronous decorator hides that the function is async."""
     app, seen = App("billing"), list[str]()
 
     async def handle(value: str) -> None:

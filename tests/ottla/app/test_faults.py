@@ -18,21 +18,21 @@ QUICK = Retry(attempts=1000, backoff=Exponential("20ms", "200ms"), in_memory=2, 
 
 
 class Shop:
-    """Fails every now and then, and keeps what it has handled."""
+    """A handler that fails at random and remembers the records that it has handled."""
 
     def __init__(self, seed: int) -> None:
         self._rng = random.Random(seed)
         self.done: defaultdict[bytes, list[int]] = defaultdict(list)
 
     async def handle(self, value: str, message: Message) -> None:
-        """One record."""
+        """Handle one record, or fail."""
         await asyncio.sleep(self._rng.random() * 0.005)
         if self._rng.random() < 0.2:
             raise ConnectionError("away")
         self.done[message.key or b""].append(int(value))
 
     def has(self, count: int) -> bool:
-        """Whether so many records were handled."""
+        """Whether at least `count` distinct records were handled."""
         return self.firsts() >= count
 
     def firsts(self) -> int:
@@ -41,7 +41,7 @@ class Shop:
 
 
 async def through_deaths(cluster: Cluster, shop: Shop) -> None:
-    """Two workers; the leader of each partition dies in its turn."""
+    """Run two workers, and kill the leader of each partition in turn."""
     topic, group = cluster.topic(partitions=3), cluster.group()
     apps = [App(group, bootstrap=cluster.grpc) for _ in range(2)]
     for app in apps:

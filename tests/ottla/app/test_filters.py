@@ -1,4 +1,4 @@
-"""Only the records of a handler show whether it works, and not those that its filter rejects."""
+"""Only the records that a handler receives show whether it works; those that its filter rejects do not count."""
 
 import pytest
 

@@ -23,7 +23,7 @@ class Nowhere:
 
 
 class Endless(MemoryLogReader):
-    """Nothing comes of it."""
+    """A log reader whose reads never return."""
 
     closed = False
 
@@ -36,7 +36,7 @@ class Endless(MemoryLogReader):
 
 
 class Silent(MemoryCluster):
-    """Takes records and gives none."""
+    """A cluster that accepts records but never delivers any."""
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> Endless:
         self.tail = Endless(self.topics[topic][partition], start)

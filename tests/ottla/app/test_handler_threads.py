@@ -15,7 +15,7 @@ REQUEST = ContextVar("REQUEST", default="none")
 
 
 def test_as_many_plain_handlers_run_at_a_time_as_requested() -> None:
-    """Each waits until all have begun."""
+    """Each call waits until all calls have started."""
     app, together = App("billing"), threading.Barrier(100)
 
     @app.listen("orders", concurrency=100)
@@ -59,7 +59,7 @@ def test_context_variables_reach_plain_handlers() -> None:
 
 
 def test_a_plain_function_is_not_called_after_its_caller_was_cancelled(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It was waiting for a thread."""
+    """The call was still waiting for a free thread."""
     monkeypatch.setattr(handler_threads, "THREADS_MAX", 1)
     free, called = threading.Event(), list[int]()
 

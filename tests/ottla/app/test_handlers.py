@@ -31,7 +31,7 @@ from ottla.testing import TestApp
 
 
 class Order(msgspec.Struct):
-    """As it comes."""
+    """A handler's input."""
 
     number: int
 
@@ -48,7 +48,7 @@ def numbered(count: int, key: str | None = "ann") -> list[tuple[str | None, dict
 
 
 def reasons(test: TestApp, topic: str = "billing.dead-letters") -> list[str]:
-    """Of the dead letters."""
+    """Return the exception messages of the dead letters."""
     headers = [dict(each.headers) for each in test.read(topic)]
     return [(each.get("kafka_dlt-exception-message") or b"").decode() for each in headers]
 

@@ -20,7 +20,7 @@ from ottla.v1 import common_pb2
 def test_only_the_key_of_a_record_that_cannot_be_copied_waits(
     topic: str, at_once: bool, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """at_once: the client refuses it. Otherwise a node does, later."""
+    """at_once: the client rejects the copy. Otherwise a node rejects it later."""
     send, refuses, calls = MemoryCluster.send, [True], list[bytes | None]()
 
     async def refuse() -> int:

@@ -30,7 +30,7 @@ from tests.timeouts import LIMIT_S
 
 
 def orders(count: int, partitions: int = 1) -> Harness:
-    """A cluster with so many records in each partition, each with a key of its own."""
+    """Return a cluster with `count` records in each partition, each with its own key."""
     harness = Harness(1)
     for partition in range(partitions):
         for number in range(count):
@@ -50,7 +50,7 @@ class BrokenMember(MemoryMember):
 
 
 class BrokenCluster(MemoryCluster):
-    """Has no other members."""
+    """A cluster in which every group member is a `BrokenMember`."""
 
     def __init__(self, *_: Any) -> None:
         super().__init__()
@@ -81,7 +81,7 @@ def test_an_app_that_ends_raises_into_its_program(monkeypatch: pytest.MonkeyPatc
     async def program() -> int:
         with pytest.raises(RuntimeError, match="a bug"):
             await serve()
-        # The program is not cancelled any more.
+        # The program's task no longer has a pending cancellation.
         await asyncio.sleep(0)
         task = asyncio.current_task()
         assert task is not None
@@ -113,7 +113,7 @@ def test_a_running_handler_keeps_its_partition_and_others_move(monkeypatch: pyte
     give_up = SimMember._give_up
 
     async def give_up_separately(member: SimMember, gone: set[TopicPartition]) -> None:
-        """As the SDK does; test_moving_partitions.py checks that with real nodes."""
+        """Give up each partition separately, like the SDK; test_moving_partitions.py checks that with real nodes."""
         await asyncio.gather(*(give_up(member, {where}) for where in sorted(gone)))
 
     monkeypatch.setattr(SimMember, "_give_up", give_up_separately)
@@ -198,7 +198,7 @@ def test_a_partition_that_moves_waits_ten_seconds_for_acknowledgments(caplog: py
 
 
 class EndedError(BaseException):
-    """In place of the end of this process."""
+    """Raised instead of exiting this process."""
 
 
 def test_a_process_ends_before_it_gives_up_the_partition_of_a_thread() -> None:

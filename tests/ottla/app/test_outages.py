@@ -24,7 +24,7 @@ LIMIT_S = 600.0
 
 
 class Fault:
-    """A method that raises an error at each call from a moment on, for some time."""
+    """Makes every call of one method raise an error during a time window."""
 
     def __init__(self, method: str, error: Callable[[], BaseException], after_s: float) -> None:
         self._method = method
@@ -33,7 +33,7 @@ class Fault:
         self.raised = 0
 
     def raise_if_active(self, method: str) -> None:
-        """Raise the error if it is time."""
+        """Raise the error if this is the faulty method and the time window is open."""
         begins_s = 1000.0 + self._after_s
         if method == self._method and begins_s <= asyncio.get_running_loop().time() < begins_s + AWAY_S:
             self.raised += 1

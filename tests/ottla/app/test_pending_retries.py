@@ -7,7 +7,7 @@ from ottla.testing import TestApp
 
 
 class Shop:
-    """Its database is down."""
+    """An app whose database is down."""
 
     def __init__(self) -> None:
         self.calls: list[str] = []
@@ -15,13 +15,13 @@ class Shop:
         self.app.listen("orders", retry=Retry(attempts=3))(self.handle)
 
     async def handle(self, value: str) -> None:
-        """One order."""
+        """Record the call and fail."""
         self.calls.append(value)
         raise ConnectionError("the database is down")
 
 
 def pending(test: TestApp) -> PendingRetries:
-    """The view of another process."""
+    """Return the pending retries as another process sees them."""
     topics = {name: len(partitions) for name, partitions in test._cluster.topics.items()}
     return PendingRetries(test._cluster, "shop", topics)
 

@@ -18,7 +18,7 @@ from ottla.v1 import common_pb2
 
 
 class Bank:
-    """Is closed at first."""
+    """An app whose handler fails until `open` is set."""
 
     def __init__(self) -> None:
         self.open = False
@@ -28,14 +28,14 @@ class Bank:
         self.app.listen("orders", retry=retry)(self.pay)
 
     async def pay(self, value: str) -> None:
-        """One order."""
+        """Pay one order, or fail if the bank is closed."""
         if not self.open:
             raise ConnectionError("closed")
         self.paid.append(value)
 
 
 class Operator:
-    """A person at the dead letters of a test's app."""
+    """An operator who manages the dead letters of a test's app."""
 
     def __init__(self, test: TestApp) -> None:
         self.run = test.run

@@ -15,7 +15,7 @@ TOPIC = "billing.orders.retry-log"
 
 
 class Claimed(MemoryCluster):
-    """Others claim the partition between the records that are sent."""
+    """A cluster in which other workers claim the partition between the sent records."""
 
     def __init__(self, before: Sequence[int]) -> None:
         super().__init__()
@@ -23,7 +23,7 @@ class Claimed(MemoryCluster):
         self._sent = 0
 
     def claim(self) -> None:
-        """Somebody has the partition now."""
+        """Append another worker's claim to the retry log."""
         claim = NewRecord(None, None, RetryLogRecord(RetryRecordType.CLAIM).headers())
         self.topics[TOPIC][0].append(claim, 0)
 

@@ -46,7 +46,7 @@ class ShopHistory(Workers):
         self.after = self.rng.choice(tuple(AfterExhaustion))
         self.retry = Retry(attempts=6, backoff=Exponential("100ms", "2s"), after_exhaustion=self.after)
         self.wrong = {self.rng.randint(1, ORDERS) for _ in range(self.rng.randint(0, 2))}
-        """Ids of orders that cannot be charged until somebody has sent them again."""
+        """Ids of orders that cannot be charged until they are redriven."""
         self.shaky = {self.rng.randint(1, ORDERS) for _ in range(5)}
         """Ids of orders whose handler fails after its commit, in the first attempt."""
         self.is_bad_release = False
@@ -74,7 +74,7 @@ class ShopHistory(Workers):
             raise ConnectionError("the mail server is down")
 
     async def play(self) -> None:
-        """Faults for some time, then quiet until all is done."""
+        """Inject faults for a while, then run without faults until all work is done."""
         self.harness.partition("orders", PARTITIONS - 1)
         self._open_shop()
         await self.begin()

@@ -25,7 +25,7 @@ LIMIT_S = 3600.0
 
 
 class Fate(NamedTuple):
-    """Of a record: so many calls fail, or all until somebody has sent it again; so many end their process."""
+    """A record's number of failing calls, whether all fail until a redrive, and how many kill their process."""
 
     failures: int
     hopeless: bool
@@ -33,7 +33,7 @@ class Fate(NamedTuple):
 
 
 class Effect(NamedTuple):
-    """A handler has returned."""
+    """A successful handler call."""
 
     partition: int
     key: bytes | None
@@ -41,7 +41,7 @@ class Effect(NamedTuple):
 
 
 class History(Workers):
-    """Each record has a fate."""
+    """A simulation run in which each record has a random `Fate`."""
 
     def __init__(self, seed: int, after: AfterExhaustion) -> None:
         super().__init__(seed)
@@ -82,7 +82,7 @@ class History(Workers):
         self.effects.append(Effect(message.partition, message.key, message.offset))
 
     async def play(self) -> None:
-        """Faults for some time, then quiet until all is done."""
+        """Inject faults for a while, then run without faults until all work is done."""
         for partition in range(PARTITIONS):
             log = self.harness.partition("orders", partition)
             for _ in range(RECORDS):
@@ -112,7 +112,7 @@ class History(Workers):
         return sorted(set(self.fates) - {(each.partition, each.offset) for each in self.effects})
 
     def check(self) -> None:
-        """Records that were dead letters in between come late unless their key waits for them."""
+        """Check the order per key. A redriven dead letter may come late, unless its key waits for it."""
         waits = self.retry.after_exhaustion is not AfterExhaustion.SKIP
         firsts: dict[tuple[int, int], int] = {}
         for place, effect in enumerate(self.effects):

@@ -16,14 +16,14 @@ class Workers:
         self.rng: random.Random = self.harness.rng
         self.processes: list[tuple[Process, App]] = []
         self.fixed: set[tuple[int, int]] = set()
-        """Partitions and offsets of records that somebody has sent again."""
+        """Partitions and offsets of the records that were redriven."""
 
     def listen(self, app: App, process: Process) -> None:
         """Add the handlers."""
         raise NotImplementedError
 
     async def begin(self) -> None:
-        """Another process."""
+        """Start another process."""
         process, app = Process(self.harness), App("billing")
         self.listen(app, process)
         await app.serve(process)
@@ -50,7 +50,7 @@ class Workers:
             await self.redrive(killed=self.rng.random() < 0.5)
 
     async def stop(self, process: Process, app: App) -> None:
-        """One of the handlers that come to their end may be deadly."""
+        """Stop an app gracefully. A handler that is still running may kill the process meanwhile."""
         stopping = asyncio.get_running_loop().create_task(app.stop())
         died = asyncio.get_running_loop().create_task(process.died.wait())
         await asyncio.wait((stopping, died), return_when=asyncio.FIRST_COMPLETED)

@@ -143,7 +143,7 @@ def test_a_voter_that_is_added_twice_gets_kafkas_error() -> None:
 
 
 def test_a_controller_that_steps_down_in_its_term_waits_for_its_own_proposals() -> None:
-    """Reduced from seed 1981 of `soak`. It decided again without an uncommitted entry, and all nodes crashed."""
+    """Reduced from seed 1981 of `soak`. The controller ignored its own uncommitted entry, and all nodes crashed."""
 
     async def run() -> None:
         target = SimulatedTarget(ChaosScenario(), 1981)

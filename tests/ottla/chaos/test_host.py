@@ -1,4 +1,4 @@
-"""The test measures its host."""
+"""A chaos test samples the load of its host."""
 
 import asyncio
 from itertools import pairwise

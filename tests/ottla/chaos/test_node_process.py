@@ -1,4 +1,4 @@
-"""What a node that a chaos test has started tells the test."""
+"""The progress that a node reports to the chaos test that started it."""
 
 import asyncio
 

@@ -43,7 +43,7 @@ def shared_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCl
 
 
 def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
-    """One more than a topic has replicas."""
+    """Four nodes: one more than a topic's replication factor."""
     made = LocalCluster.init(
         tmp_path_factory.mktemp("cluster"),
         nodes=4,
@@ -59,7 +59,7 @@ def four_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluste
 
 @pytest.fixture
 def kafka(cluster: LocalCluster) -> str:
-    """The option that every script for Kafka's tools has, with a Kafka listener."""
+    """The `--bootstrap-server` option of Kafka's tools, set to a Kafka listener."""
     return f"--bootstrap-server {cluster.nodes[1].kafka}"
 
 

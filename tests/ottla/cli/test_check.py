@@ -24,7 +24,7 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
     assert (few.code, few.out) == (1, "")
     assert few.err == "ottla: not healthy: 4 of 5 nodes have joined\n"
     cluster.kill(3)
-    # It may take a moment until the cluster knows; then it says so at once, however long it may wait.
+    # The cluster may take a moment to notice. From then on the check reports the failure.
     while (broken := ottla("cluster check --json")).code == 0:
         pass
     assert broken.code == 1

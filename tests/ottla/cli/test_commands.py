@@ -58,7 +58,7 @@ def test_every_replica_moves_off_a_node(ottla: Ottla) -> None:
 
 @pytest.mark.extended
 def test_topics_of_a_cluster_that_grew_get_their_replicas(ottla: Ottla) -> None:
-    """As for one that began as one node: each command that is advised ends its advice."""
+    """Like a cluster that began as one node: running each recommended command makes its advice disappear."""
     before = ottla("cluster describe --json").facts["advice"]
     ottla("topics create grown --replica-assignment 2,4")
     ottla("cluster configs --set default.replication.factor=1")
@@ -136,7 +136,7 @@ def test_preferred_leaders_are_elected_at_once(ottla: Ottla) -> None:
 
 @pytest.mark.extended
 def test_an_unclean_election_needs_confirmation(ottla: Ottla, cluster: LocalCluster) -> None:
-    """Node 4 holds everything and dies; node 3, which does not, may lead only when somebody says so."""
+    """Node 4, the only in-sync replica, dies. Node 3 is out of sync, and may lead only if an operator confirms."""
     ottla("topics create risky --replica-assignment 4:3 --config min.insync.replicas=1")
     cluster.stop(3)
     cluster.kill(4)

@@ -89,7 +89,7 @@ def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
 
 
 def test_records_that_arrive_during_a_deletion_are_kept() -> None:
-    """All is old: the records of the moment after that look are not."""
+    """All records are old enough to delete, so the cut is at the end offset: later records are kept."""
 
     class Admin:
         async def offsets(self, queries: dict[Place, Any]) -> dict[Place, OffsetAndTime]:

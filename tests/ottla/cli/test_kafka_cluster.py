@@ -1,4 +1,4 @@
-"""Kafka's tools that look at the nodes themselves: their options, and what scripts read of their output."""
+"""Kafka's tools that inspect the nodes: their options, and the parts of their output that scripts parse."""
 
 import json
 import re

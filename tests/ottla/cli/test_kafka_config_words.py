@@ -1,4 +1,4 @@
-"""`kafka-configs`: which entities are meant by which options, and how they are shown. As Kafka 4.3 does."""
+"""`kafka-configs`: which entities the options select, and how they are shown, as in Kafka 4.3."""
 
 import pytest
 from typer.testing import CliRunner

@@ -85,7 +85,7 @@ def test_damaged_or_truncated_data_is_reported(path: Path) -> None:
 
 
 def test_the_metadata_log_is_shown_in_words(tmp_path: Path) -> None:
-    """Which records there are, and what is in them: as a node has written them."""
+    """The dump shows the type and the contents of each metadata record."""
     made = BatchBuilder()
     topic = Topic(name="orders", topic_id=UUID(int=7))
     made.append(0, None, bytes((EntryKind.COMMAND,)) + encode([topic]))

@@ -1,4 +1,4 @@
-"""Kafka's tools that work on partitions named in a file: their options, and what scripts read of their output."""
+"""Kafka's tools that take partitions from a file: their options, and the parts of their output that scripts parse."""
 
 import json
 import time
@@ -57,7 +57,7 @@ def test_partitions_move_as_a_file_says(ottla: Ottla, kafka: str, cluster: Local
 
 
 def test_moves_can_be_slowed_down(ottla: Ottla, kafka: str, tmp_path: Path) -> None:
-    """As Kafka's tool does it: a list of replicas on the topic and a rate on the brokers, until the move is done."""
+    """Like Kafka's tool: set throttled replicas on the topic and a rate on the brokers until the move is done."""
     ottla("topics create slowed --replica-assignment 1:2")
     tool = f"kafka-reassign-partitions {kafka}"
     to = _file(tmp_path, {"topic": "slowed", "partition": 0, "replicas": [2, 3]})

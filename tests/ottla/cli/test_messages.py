@@ -18,7 +18,7 @@ from tests.timeouts import LIMIT_S
 
 
 def ottla(*words: str, stdin: str = "", **environment: str) -> "subprocess.CompletedProcess[str]":
-    """The program as a process of its own, where no cluster is."""
+    """Run `ottla` in a subprocess, with a bootstrap address at which no cluster listens."""
     return subprocess.run(
         [sys.executable, "-m", "ottla", *words],
         input=stdin,
@@ -54,7 +54,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
 
 @pytest.mark.extended
 def test_a_listener_of_another_protocol_is_reported() -> None:
-    """Something that listens, takes a connection and says what no gRPC server says."""
+    """The listener accepts the connection and replies with HTTP/1.1 instead of gRPC."""
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -119,7 +119,7 @@ def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: 
 
 
 def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> None:
-    """One of three has no majority."""
+    """Only one of three nodes is started, so there is no majority."""
 
     async def run() -> None:
         made = LocalCluster.init(tmp_path, base_port=free_base_port(3, random.Random()))
@@ -210,7 +210,7 @@ def test_the_version_is_told() -> None:
 
 @pytest.mark.extended
 def test_a_cluster_without_a_majority_is_described_as_what_it_is(tmp_path: Path) -> None:
-    """The node that is left cannot know that the other is gone."""
+    """The surviving node cannot know that the other one is gone."""
     made = LocalCluster.init(tmp_path / "cluster", nodes=2, base_port=free_base_port(2, random.Random()))
     try:
         asyncio.run(made.up())

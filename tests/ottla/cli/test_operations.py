@@ -34,7 +34,7 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 def documented() -> list[str]:
-    """All that begins with `ottla`, in blocks and in sentences, where it may be the beginning of a command only."""
+    """Return all `ottla` commands in the code blocks and in the prose, where a command may be incomplete."""
     lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(TEXT)).splitlines()]
     commands = [part.strip() for line in lines for part in line.split(" && ")]
     commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", TEXT))
@@ -42,7 +42,7 @@ def documented() -> list[str]:
 
 
 class Operator:
-    """Does what the page says. `more` is what is added to a command, `instead` what its words stand for."""
+    """Runs the documented commands. `more`: extra arguments. `instead`: replacements for words of the command."""
 
     def __init__(self, ottla: Ottla) -> None:
         self._ottla = ottla
@@ -52,7 +52,7 @@ class Operator:
         return self._run(0, line, more, instead, stdin)
 
     def finds(self, line: str) -> str:
-        """It looks for what should not be there."""
+        """Run a command that must exit with code 1."""
         return self._run(1, line, "", {})
 
     def _run(self, code: int, line: str, more: str, instead: Mapping[str, str], stdin: str = "") -> str:
@@ -64,7 +64,7 @@ class Operator:
         return ran.out + ran.err
 
     def waits(self) -> None:
-        """Until the cluster is healthy."""
+        """Wait until the cluster is healthy."""
         self("cluster check --wait 30s", **{"30s": f"{LIMIT_S}s"})
 
 
@@ -80,7 +80,7 @@ def test_every_command_does_what_the_page_says(
     _an_unclean_election(run, cluster)
     _fewer_and_more_nodes(run, cluster)
     _a_lost_majority(run, cluster)
-    # `local up` starts nodes with the first one, and only a signal ends the others. test_retries.py gives up records.
+    # `local up` runs `server`, and only a signal ends the next two commands. test_retries.py runs `retries give-up`.
     run.done += ["server", "dead-letters redrive billing --every 10m", "run --http", "retries give-up GROUP NUMBER"]
     assert [each for each in documented() if not any(line.startswith(each) for line in run.done)] == []
 
@@ -140,7 +140,7 @@ def _a_slow_move(run: Operator, cluster: LocalCluster, tmp_path: Path) -> None:
 
 
 def _dead_letters(run: Operator, cluster: LocalCluster) -> None:
-    # Letters of two partitions have no order: the first one is to be that of key 0.
+    # Dead letters of different partitions have no order, so send key 0 alone to make it the first.
     asyncio.run(_give_up(cluster.bootstrap, "0"))
     asyncio.run(_give_up(cluster.bootstrap, "123"))
     assert "TimeoutError" in run("dead-letters list billing")
@@ -154,7 +154,7 @@ def _dead_letters(run: Operator, cluster: LocalCluster) -> None:
 
 
 async def _give_up(bootstrap: str, keys: str) -> None:
-    """Orders that become dead letters of the group billing."""
+    """Send one order per key; each becomes a dead letter of the group billing."""
     app, calls = App("billing", bootstrap=bootstrap), asyncio.Semaphore(0)
 
     @app.listen("orders", retry=Retry(non_retryable=TimeoutError))

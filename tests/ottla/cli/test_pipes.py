@@ -61,7 +61,7 @@ def test_a_help_text_that_nobody_reads_to_its_end_is_no_failure(line: str) -> No
     "line", ["consume", "consume --json", "kafka-console-consumer --bootstrap-server {kafka} --topic"]
 )
 def test_a_stream_ends_when_its_pipe_is_closed(ottla: Ottla, cluster: LocalCluster, line: str) -> None:
-    """`| head -1`: it would go on forever."""
+    """Like `| head -1`: the command would otherwise run forever."""
     ottla("topics create streamed --if-not-exists")
     lines = "".join(f"{number}\n" for number in range(1000))
     assert ottla("produce streamed", stdin=lines).code == 0
@@ -136,7 +136,7 @@ def test_an_interrupted_start_leaves_no_node_running(
 
 
 def test_nothing_is_imported_before_ctrl_c_is_handled() -> None:
-    """On a busy machine every other Ctrl-C of the first quarter of a second came while `typing` was loaded."""
+    """On a busy machine, half of the Ctrl-Cs in the first quarter of a second arrived during the import of `typing`."""
     look = "import sys; known = set(sys.modules); import ottla.__main__; print(*set(sys.modules) - known)"
     done = subprocess.run([sys.executable, "-c", look], capture_output=True, text=True, check=True)
     assert set(done.stdout.split()) == {"ottla", "ottla.__main__"}

@@ -18,8 +18,8 @@ COMMAND = re.compile(r"`(ottla [^`]+)`")
 
 
 class Recommended(NamedTuple):
-    """example: a command as a reader sees it. tried: the test that gives it in the state in which it is recommended.
-    Without one it only looks, or begins something, and works in any state in which anybody can read it.
+    """example: the command as a user sees it. tried: the test that runs it in the state in which it is recommended. A
+    command without such a test only reads or starts something, and works in any state in which it is recommended.
     """
 
     example: str
@@ -37,7 +37,7 @@ HANGING_NODE = f"{STATES}::test_a_node_that_does_not_stop_can_be_killed_and_star
 COMMANDS = {
     "ottla chaos scenarios": Recommended("ottla chaos scenarios"),
     "ottla chaos run failover": Recommended("ottla chaos run failover"),
-    # Of the cluster and its nodes.
+    # The cluster and its nodes.
     "ottla cluster describe": Recommended("ottla cluster describe"),
     "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
     "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
@@ -52,7 +52,7 @@ COMMANDS = {
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
     "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 2", OPERATIONS),
     "ottla acls list": Recommended("ottla acls list"),
-    # Of topics.
+    # Topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla consume {}": Recommended("ottla consume orders"),
@@ -77,7 +77,7 @@ COMMANDS = {
         f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
     ),
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
-    # Of groups and what they could not handle.
+    # Groups, their retries and their dead letters.
     "ottla groups describe {}": Recommended("ottla groups describe billing"),
     "ottla groups delete-offsets {} {}": Recommended(
         "ottla groups delete-offsets billing --topic gone --topic lost",
@@ -95,11 +95,11 @@ COMMANDS = {
     "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
     "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
     "ottla dead-letters edit {} {}": Recommended("ottla dead-letters edit billing 12"),
-    # Of stray logs.
+    # Stray logs.
     "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
     "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),
     "ottla stray-logs delete {}": Recommended("ottla stray-logs delete orders", OPERATIONS),
-    # Of clusters on one machine.
+    # Clusters on one machine.
     "ottla local init": Recommended("ottla local init"),
     "ottla local up": Recommended("ottla local up"),
     "ottla local up{}": Recommended("ottla local up --dir here"),
@@ -120,11 +120,11 @@ MENTIONED = {
     "ottla retries list",
     "ottla server",
 }
-"""Named by descriptions of options, without all that they need."""
+"""Commands that option descriptions mention without their required arguments."""
 
 
 def _said(tree: ast.AST) -> Iterator[str]:
-    """All texts of a module but its docstrings, with {} for what is filled in."""
+    """Yield all strings of a module except docstrings, with {} for the fields of f-strings."""
     silent = set()
     for node in ast.walk(tree):
         if isinstance(node, ast.Module | ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef):
@@ -157,7 +157,7 @@ def recommended() -> set[str]:
 
 
 def parse(words: Sequence[str]) -> None:
-    """As the program does it, but for doing it. Raises click's UsageError."""
+    """Parse a command line as the program does, without running it. Raises click's UsageError."""
     command: Any = typer.main.get_command(app)
     context = command.make_context("ottla", list(words))
     while hasattr(command, "resolve_command"):

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.integration, pytest.mark.extended]
 
 
 def follow(ottla: Ottla, said: str) -> list[str]:
-    """Give every command that stands in what was said. Returns them."""
+    """Run every command that the output recommends. Returns the commands."""
     commands = re.findall(r"`ottla ([^`]+)`", said)
     for command in commands:
         done = ottla(command)
@@ -74,7 +74,7 @@ def test_a_topic_can_be_given_the_partitions_that_stray_logs_need(ottla: Ottla, 
 
 
 def test_commands_recommended_by_a_group_diagnosis_work(ottla: Ottla) -> None:
-    """Positions mostly go with their topic, and records are rarely lost: the facts are made up, the group is real."""
+    """The group is real, but the facts are made up: offsets rarely outlive their topic, and records are rarely lost."""
     partitions = []
     for topic, exists in (("gone", False), ("shorter", True)):
         ottla(f"topics create {topic}")
@@ -123,7 +123,7 @@ def test_an_ignored_setting_can_be_given_to_the_cluster(ottla: Ottla, cluster: L
 
 @pytest.fixture
 def five(tmp_path: Path) -> Iterator[LocalCluster]:
-    """Enough to lose two."""
+    """Five nodes, so that the quorum survives the loss of two."""
     made = LocalCluster.init(tmp_path / "c", nodes=5, base_port=free_base_port(5, random.Random()))
     try:
         asyncio.run(made.up())
@@ -133,7 +133,7 @@ def five(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 def test_replicas_move_off_nodes_that_were_unregistered_one_after_the_other(ottla: Ottla, five: LocalCluster) -> None:
-    """Issue 25, row 14: the move was refused for each partition that both of them had."""
+    """Issue 25, row 14: the move was refused for each partition that had replicas on both nodes."""
     there = f"--bootstrap {five.bootstrap}"
 
     def on_five(line: str, *words: str, stdin: str = ""):  # type: ignore[no-untyped-def]

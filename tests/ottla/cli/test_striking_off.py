@@ -9,7 +9,7 @@ from ottla.cli.unregister import unregister
 
 
 class Dying:
-    """An Admin for whom node 4 lives until it has been looked at twice."""
+    """An Admin that reports node 4 as fenced from the second `describe_cluster` on."""
 
     def __init__(self, _bootstrap: str) -> None:
         self.looks = 0

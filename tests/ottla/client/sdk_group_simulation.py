@@ -1,7 +1,7 @@
 """The SDK's group members against the coordinator's own state machine, with the faults of KIP-848's simulation.
 
-Heartbeats go on in the background; a program takes partitions and lets go of them only when it polls, which may take it
-longer than the group waits. Requests and answers are translated as the gRPC listener does it.
+Heartbeats continue in the background. A program takes and releases partitions only when it polls, which may take longer
+than the group waits. Requests and responses are translated as in the gRPC listener.
 """
 
 import random
@@ -43,23 +43,23 @@ class SdkClient(Client):
         self.begin()
 
     def begin(self) -> None:
-        """A new process."""
+        """Start as a new process."""
         settings = MemberSettings(G, self.instance_id, "c", "", SESSION_MS, INTERVAL_MS, REBALANCE_MS - INTERVAL_MS)
         self.state = MembershipState(settings)
         self.state.subscribe(self.topics)
 
     @property
     def member_id(self) -> str:
-        """The last one that it had: with that it would try to commit."""
+        """The member's last id, which it would use for a commit."""
         return self.id_told
 
     def forget(self) -> None:
-        """The process has ended."""
+        """Discard all state, because the process has ended."""
         super().forget()
         self.begin()
 
     def work(self, now_ms: int) -> None:
-        """Poll: let go of partitions, and with another poll take new ones."""
+        """Poll: release revoked partitions, and take new ones in a later poll."""
         if self.stopped or self.polls_at_ms > now_ms:
             return
         self.polls_at_ms = now_ms + self.rng.choice((0, 0, TICK_MS, 5 * TICK_MS))
@@ -79,7 +79,7 @@ class SdkClient(Client):
 
 
 class SdkSimulation(Simulation):
-    """The same faults; heartbeats are made and taken by the SDK."""
+    """The same faults as `Simulation`, but the SDK builds the heartbeats and handles the responses."""
 
     def __init__(self, seed: int, *, same_topics: bool) -> None:
         super().__init__(seed, same_topics=same_topics, breaks=True)
@@ -119,7 +119,7 @@ class SdkSimulation(Simulation):
         try:
             ticket = self._send(request)
             if self.faults and self.rng.random() < 0.1:
-                # The same bytes once more; the second answer is heard.
+                # Send the same request again; the client gets the second response.
                 ticket = self._send(request)
         except CoordinatorError as error:
             self._refused(client, error)

@@ -16,7 +16,7 @@ OTHERWISE = {
     "Consumer": {"start", "stop"},
     "Admin": set(),
 }
-"""Begun by the constructor, ended by `close`; `send` returns another kind of future; the rest is for `sync` itself."""
+"""The constructor starts a client and `close` stops it; `send` returns another kind of future; the rest is internal."""
 
 
 def parameters(call: Callable[..., Any]) -> list[inspect.Parameter]:
@@ -32,7 +32,7 @@ def test_settings_and_methods_are_the_same(asyncio_client: Any, blocking: Any) -
 
 
 def what_type_checkers_accept(consumer: sync.Consumer) -> None:
-    """Not called: `make check` reads it. The keys that `committed` returns are taken by `commit`."""
+    """Never called, only type-checked by `make check`. `commit` accepts the keys that `committed` returns."""
     positions = consumer.committed([("t", 0)])
     consumer.commit({where: found for where, found in positions.items() if found is not None})
     consumer.commit({("t", 0): 5})

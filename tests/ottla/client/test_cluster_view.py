@@ -13,7 +13,7 @@ from ottla.v1 import admin_pb2 as pb
 
 
 def asked(*stale: bool) -> tuple[int, int]:
-    """Of as many nodes, one after the other: whose answer is taken, and how many were asked."""
+    """Ask one node per `stale` flag, in turn. Returns whose response is used, and how many nodes were asked."""
 
     async def ask() -> tuple[int, int]:
         view = ClusterView([f"127.0.0.1:{port}" for port in range(1, len(stale) + 1)])
@@ -34,7 +34,7 @@ def asked(*stale: bool) -> tuple[int, int]:
 
 
 def test_the_next_node_is_asked_when_one_is_cut_off() -> None:
-    """Row 14: it would name itself as the leader for as long as the cut lasts."""
+    """Row 14: an isolated node would report itself as the leader for as long as it is cut off."""
     assert asked(False, False) == (0, 1)
     assert asked(True, False, False) == (1, 2)
 
@@ -44,14 +44,14 @@ def test_stale_metadata_is_used_when_all_nodes_are_cut_off() -> None:
 
 
 def met(bootstrap: str | None) -> list[str]:
-    """Whom a view asks that has heard of a cluster at 127.0.0.1:9090."""
+    """Return the addresses that a view tries after it has received metadata of a cluster at 127.0.0.1:9090."""
     view = ClusterView(bootstrap)
     view._apply_metadata(pb.GetMetadataResponse(brokers=[pb.Broker(node_id=1, host="127.0.0.1", port=9090)]))
     return view._by_trust()
 
 
 def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest.MonkeyPatch) -> None:
-    """And stays there: what listens at the other addresses may be another cluster."""
+    """The view then stays with that cluster, because the other default addresses may belong to another one."""
     monkeypatch.delenv("OTTLA_BOOTSTRAP", raising=False)
     assert ClusterView(None)._by_trust() == DEFAULT_BOOTSTRAP.split(",")
     assert met(None) == met(DEFAULT_BOOTSTRAP) == ["127.0.0.1:9090"]
@@ -61,7 +61,7 @@ def test_the_default_is_the_first_local_cluster_that_answers(monkeypatch: pytest
 
 
 def test_metadata_requests_for_many_topics_stay_within_the_node_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The refusal ended the producer, and with it all that it had to deliver."""
+    """The rejected request used to stop the producer, which lost all its undelivered records."""
 
     async def metadata(request: pb.GetMetadataRequest, timeout: float) -> pb.GetMetadataResponse:
         assert timeout > 0

@@ -189,7 +189,7 @@ TABLE = {
 @pytest.mark.parametrize("name", TABLE)
 def test_a_reason_is_said_in_a_sentence(name: str) -> None:
     facts, expected = TABLE[name]
-    # A topic that is gone, or without a leader, says nothing of the rest.
+    # A deleted or leaderless topic does not affect the diagnosis of the rest.
     assert diagnose(facts)[: len(expected)] == expected
     assert len(diagnose(facts)) == len(expected) or name == "went by retention"
 

@@ -25,7 +25,7 @@ from tests.timeouts import LIMIT_S
 
 
 class Coordinator:
-    """Notes the epochs of heartbeats. moved: it is not the coordinator until somebody has asked for the new one."""
+    """Records the epochs of heartbeats. moved: it responds with NOT_COORDINATOR until it gets a FindCoordinator."""
 
     def __init__(self) -> None:
         self.epochs: list[int] = []

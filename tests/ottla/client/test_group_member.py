@@ -27,9 +27,9 @@ def _refusal(code: ErrorCode) -> BrokerError:
 
 
 class Coordinator:
-    """In place of the link, the offsets, the reader and the background of a session.
+    """A test double for a session's link, offsets, reader and background tasks.
 
-    epoch: what it answers heartbeats with, when it may. committed: with which epoch, and how far.
+    epoch: the epoch in heartbeat responses, which wait for `may_answer`. committed: epoch and offset of each commit.
     """
 
     def __init__(self) -> None:
@@ -69,7 +69,7 @@ class Coordinator:
         )
 
     def end_watch_call(self) -> None:
-        """In place of the open call's end."""
+        """Record that the open watch call was ended."""
         self.is_watching = False
 
     def assign(self, partitions: Sequence[TopicPartition], _start: str) -> None:
@@ -90,7 +90,7 @@ class Coordinator:
         return True
 
     async def reading(self) -> None:
-        """The program has its partitions."""
+        """Subscribe, and wait until the program has its partitions."""
         await self.session.subscribe(["orders"], None)
         while not self.member.state.owned:
             self.arrived.clear()
@@ -109,7 +109,7 @@ async def _running(coordinator: Coordinator, work: Coroutine[Any, Any, None]) ->
 
 
 def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None:
-    """The coordinator moves members to their next epoch at any time: nothing was lost."""
+    """The coordinator may bump a member's epoch at any time; that does not mean that partitions were lost."""
 
     async def run() -> None:
         coordinator = Coordinator()
@@ -126,7 +126,7 @@ def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None
 
 
 def test_a_released_partition_is_not_committed_again() -> None:
-    """Its next reader may be further."""
+    """The partition's next owner may already have committed a higher offset."""
 
     async def run() -> None:
         coordinator = Coordinator()
@@ -151,7 +151,7 @@ def test_a_released_partition_is_not_committed_again() -> None:
 
 
 def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> None:
-    """The other way round the others would wait a session for it."""
+    """In the opposite order, the other members would wait for its session to time out."""
 
     async def run() -> None:
         coordinator = Coordinator()
@@ -175,7 +175,7 @@ def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> No
 
 
 def test_the_call_of_a_member_that_was_fenced_ends() -> None:
-    """The member that joins in its place has another id, and nobody would hear that its process is gone."""
+    """The member rejoins with a new id, and the old watch call would not report the death of its process."""
 
     async def run() -> None:
         coordinator = Coordinator()

@@ -15,7 +15,7 @@ WHERE = TopicPartition("orders", 0)
 
 
 class Coordinator:
-    """Takes every commit when it is told to."""
+    """Accepts every commit once `may_answer` is set."""
 
     def __init__(self) -> None:
         self.taken: list[int] = []
@@ -23,7 +23,7 @@ class Coordinator:
         self.may_answer = asyncio.Event()
 
     async def ask(self, attempt: Any, _refusal: Any, **_times: Any) -> None:
-        """In place of the link: the request is what the attempt would send."""
+        """Replaces the link: records the request that the attempt would send."""
 
         class Stub:
             async def CommitOffsets(self, request: pb.CommitOffsetsRequest, timeout: float) -> pb.CommitOffsetsRequest:
@@ -70,7 +70,7 @@ def test_one_commit_is_in_flight_at_a_time() -> None:
 
 
 class Program:
-    """A consumer of two topics without a subscription; what it commits by itself starts when it is told to."""
+    """A consumer of two topics without a subscription. Its auto-commits run only when the test awaits them."""
 
     def __init__(self) -> None:
         self.coordinator = Coordinator()
@@ -96,7 +96,7 @@ class Program:
 
 
 def test_offsets_of_a_superseded_commit_go_into_the_next_one() -> None:
-    """The later one was of other partitions only."""
+    """The commit that superseded it covered only other partitions."""
 
     async def run() -> None:
         program = Program()

@@ -16,13 +16,13 @@ from ottla.client.producer import Producer
 from tests.timeouts import LIMIT_S
 
 NOWHERE = "127.0.0.1:1"
-# As ottla.sync has it: one for the life of the process.
+# Like ottla.sync: one loop for the life of the process.
 BACKGROUND = BackgroundLoop()
 BUFFER = 20_000
 
 
 class Harness:
-    """A producer that knows a topic and sends nothing; the test says what becomes of its batches."""
+    """A producer that knows a topic and sends nothing; the test decides the outcome of its batches."""
 
     def __init__(self, max_block_s: float = LIMIT_S) -> None:
         self.producer = BACKGROUND.run_blocking(self._made(max_block_s))
@@ -37,7 +37,7 @@ class Harness:
         return self.records.send("t", None, value, 0, (), 1)
 
     def settle(self, error: Exception | None = None) -> None:
-        """All that was sent is acknowledged, or has failed."""
+        """Acknowledge all sent records, or fail them with `error`."""
 
         async def work() -> None:
             await self.records._take_all()
@@ -50,7 +50,7 @@ class Harness:
                     batch.failed(error)
                 base += batch.count
                 self.producer._sender._done(queue, batch)
-            # The outcomes are told in the next turn.
+            # The futures are completed in the next iteration of the loop.
             await asyncio.sleep(0)
 
         BACKGROUND.run_blocking(work())
@@ -82,7 +82,7 @@ def test_futures_can_be_waited_for_in_every_way_that_python_has(harness: Harness
 
 
 def test_waiting_for_many_records_does_not_block_the_loop(harness: Harness) -> None:
-    """`concurrent.futures.wait` takes the locks of all, one after the other."""
+    """`concurrent.futures.wait` takes the locks of all futures, one after the other."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
     first, second = harness.send(), harness.send()
@@ -100,7 +100,7 @@ def test_waiting_for_many_records_does_not_block_the_loop(harness: Harness) -> N
 
 
 def test_a_callback_may_send_and_is_told_that_it_cannot_wait(harness: Harness) -> None:
-    """It is called in the loop, which would wait for itself."""
+    """The callback runs in the event loop, so waiting would deadlock."""
     told: list[object] = []
 
     def answered(_: Future[RecordMetadata]) -> None:
@@ -154,7 +154,7 @@ def test_send_blocks_while_the_buffer_is_full(harness: Harness) -> None:
 
 
 class _Noted(bytes):
-    """A value that says when nobody has it any more."""
+    """A value that counts how many of its instances were freed."""
 
     gone = 0
 
@@ -163,7 +163,7 @@ class _Noted(bytes):
 
 
 def test_futures_do_not_keep_their_records_alive(harness: Harness) -> None:
-    """Else `buffer_memory` bounds nothing: programs collect their futures and look at them at the end."""
+    """Otherwise `buffer_memory` would not limit memory: programs collect their futures and check them at the end."""
     kept = [harness.send(_Noted(b"x")) for _ in range(3)]
     harness.settle()
     assert _Noted.gone == 3
@@ -194,12 +194,12 @@ def test_flush_and_close_report_unobserved_failures(harness: Harness, caplog: py
     with pytest.raises(UndeliveredError, match=r"3 records were not delivered.*no room on the disk"):
         BACKGROUND.run_blocking(harness.records.flush())
     assert len(caplog.records) == 1
-    # It is told once.
+    # The failure is reported only once.
     BACKGROUND.run_blocking(harness.records.stop())
 
 
 def test_the_last_record_is_sent_before_closing(harness: Harness) -> None:
-    """The loop has had no time to look for it."""
+    """The loop has not picked up the record yet when `stop` is called."""
     sent: list[Future[RecordMetadata]] = []
 
     async def last_words() -> None:
@@ -239,7 +239,7 @@ def test_an_abandoned_close_leaves_no_future_pending(harness: Harness) -> None:
 
 
 def test_sends_to_a_broken_producer_fail(harness: Harness) -> None:
-    """It was checked when it was sent, and the producer has died since."""
+    """The record passed the checks in `send`, and the producer has died since."""
     held = threading.Event()
     BACKGROUND.loop.call_soon_threadsafe(held.wait, LIMIT_S)
     sent = harness.send()

@@ -12,13 +12,13 @@ from tests.soak import histories
 
 SEEDS_A_CHUNK = 10
 QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * TIMEOUT_MS
-"""A member that is gone is noticed, one that was fenced joins, and partitions move twice."""
+"""Long enough for a dead member to expire, a fenced one to rejoin, and partitions to move twice."""
 
 
 @pytest.mark.extended
 @pytest.mark.parametrize("chunk", range(histories(2)))
 def test_sdk_members_never_share_a_partition_and_read_all_in_the_end(chunk: int) -> None:
-    """Whatever is lost, repeated or paused, and wherever the coordinator moves."""
+    """This holds with lost and repeated messages, paused members and coordinator moves."""
     moved = fenced = 0
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
         simulation = SdkSimulation(seed, same_topics=seed % 2 == 0)
@@ -67,7 +67,7 @@ def test_a_partition_is_reported_as_owned_until_it_is_released() -> None:
 
 
 def test_a_partition_that_is_taken_and_given_back_between_two_polls_is_read_again() -> None:
-    """Its topic may be another one of the same name, where the old position means nothing."""
+    """The topic may have been recreated under the same name, which makes the old position meaningless."""
     member = _member()
     member.answered(member.request(), _answer(1, t=[0]))
     member.take_partitions()

@@ -17,7 +17,7 @@ POISONED, OTHER = TopicPartition("t", 0), TopicPartition("t", 1)
 
 
 class Link:
-    """Counts what is given back."""
+    """A link that counts the bytes that the reader gives back."""
 
     node_id = 1
 
@@ -28,11 +28,11 @@ class Link:
         self.returned += size
 
     def unsubscribe(self, topic: str, partition: int) -> None:
-        """Nothing more comes."""
+        """Do nothing: this test double has no subscriptions."""
 
 
 def placed(data: bytes, offset: int) -> bytes:
-    """As a leader gives it."""
+    """Return the batch with its base offset set, as a leader serves it."""
     return offset.to_bytes(8, "big") + data[8:]
 
 
@@ -75,7 +75,7 @@ def test_records_that_cannot_be_read_are_an_error_that_says_where_to_go_on(shape
 
 @pytest.mark.parametrize("restart", ["resume", "seek"])
 def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
-    """It begins at a later offset, so the records in between would be skipped."""
+    """The old data begins at a later offset, so the records in between would be skipped."""
     nothing: Any = None
     reader = PartitionReader(
         ClusterView("127.0.0.1:1"), nothing, reset="error", max_buffer_bytes=1, rng=random.Random(1), committed=nothing

@@ -8,7 +8,7 @@ from ottla.client.partitioner import SHARE_BYTES, StickyPartitioner
 
 
 class Waiting:
-    """So many batches wait for each partition."""
+    """Reports a given number of waiting batches for each partition."""
 
     def __init__(self, *counts: int) -> None:
         self.counts = list(counts)

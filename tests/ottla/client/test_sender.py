@@ -40,7 +40,7 @@ def test_an_odd_answer_of_a_node_or_a_proxy_does_not_end_the_producer(monkeypatc
 
 
 def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
-    """So many batches of a record each, all sent once."""
+    """Return `count` in-flight batches with one record each."""
     found = []
     for _ in range(count):
         queue.append(0.0, 1, 1, 0, None, b"x", ())

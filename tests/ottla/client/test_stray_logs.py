@@ -13,7 +13,7 @@ def copy(node_id: int, partition: int, epoch: int, end: int, error: str = "") ->
 
 
 def test_the_longest_copy_with_the_latest_leader_epoch_is_chosen() -> None:
-    """A longer one of an older epoch has records at its end that were never acknowledged."""
+    """A longer copy with an older epoch ends with records that were never acknowledged."""
     copies = [copy(1, 0, 4, 90), copy(2, 0, 5, 80), copy(3, 0, 5, 85), copy(3, 1, 0, 0)]
     best = fullest_copies([*copies, copy(1, 0, 9, 99, "damaged")])
     assert {number: each.node_id for number, each in best.items()} == {0: 3, 1: 3}

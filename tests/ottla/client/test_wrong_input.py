@@ -34,7 +34,7 @@ def test_non_bytes_input_is_rejected_before_it_is_buffered(record: dict[str, Any
 
 
 def test_an_encoding_error_leaves_no_empty_batch() -> None:
-    """The next record would join it, and nobody wakes the sender for a batch that was there before."""
+    """The next record would join the empty batch, and only a new batch wakes the sender."""
     wrong: Any = [("a", 5)]
 
     async def queued() -> None:

@@ -22,7 +22,7 @@ def postgres() -> Iterator[Postgres]:
 
 @pytest.fixture(params=["sqlite", pytest.param("postgresql", marks=pytest.mark.extended)])
 def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
-    """Of an empty database."""
+    """The URL of an empty database."""
     if request.param == "sqlite":
         return f"sqlite:///{tmp_path}/test.db"
     server: Postgres = request.getfixturevalue("postgres")
@@ -31,7 +31,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 @pytest.fixture
 def database(url: str) -> Iterator[Database]:
-    """Ottla's side of it."""
+    """Ottla's `Database` for that URL, with its tables created."""
     made = Database(url)
     asyncio.run(made.create_tables())
     yield made
@@ -40,7 +40,7 @@ def database(url: str) -> Iterator[Database]:
 
 @pytest.fixture
 def engine(url: str, database: Database) -> Iterator[Engine]:
-    """The program's own, with Ottla's tables."""
+    """The program's own engine for the database that has Ottla's tables."""
     made = create_engine(url)
     yield made
     made.dispose()

@@ -17,16 +17,16 @@ import pytest
 from tests.timeouts import LIMIT_S
 
 USERS = ("postgres", "nobody")
-"""Whom a root user starts it as, since it refuses root."""
+"""Users to run the server as if the tests run as root, because PostgreSQL refuses to run as root."""
 
 
 class Postgres:
-    """Serves from `start` to `stop`, and may be started again with what it has."""
+    """A server that runs from `start` to `stop`, and keeps its data across restarts."""
 
     def __init__(self, folder: Path) -> None:
-        """folder: with the programs."""
+        """folder: the directory with PostgreSQL's binaries."""
         self._programs = folder
-        # Paths of sockets are short.
+        # The path of a Unix socket must be short.
         self._home = Path(tempfile.mkdtemp(prefix="ottla-pg-", dir="/tmp"))
         known = {each.pw_name for each in pwd.getpwall()}
         self._user = None if os.getuid() else next(each for each in USERS if each in known)
@@ -38,7 +38,7 @@ class Postgres:
 
     @classmethod
     def found(cls) -> Self:
-        """With this machine's programs, which Debian has off the path; without them the test is skipped."""
+        """Create a server from the installed binaries, which Debian keeps off the PATH. Skips the test without them."""
         on_path = shutil.which("initdb")
         found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
         if on_path:
@@ -48,7 +48,7 @@ class Postgres:
         return cls(found[-1].parent)
 
     def start(self) -> None:
-        """Returns when it answers."""
+        """Start the server and wait until it accepts connections."""
         options = {"listen_addresses": "", "unix_socket_directories": self._home, "fsync": "off"}
         words = [word for name, value in options.items() for word in ("-c", f"{name}={value}")]
         with (self._home / "log").open("ab") as log_file:
@@ -66,18 +66,18 @@ class Postgres:
             time.sleep(0.02)
 
     def stop(self) -> None:
-        """At once, and its clients lose their connections."""
+        """Stop the server immediately; its clients lose their connections."""
         assert self._process is not None
         self._process.send_signal(signal.SIGQUIT)
         self._process.wait(LIMIT_S)
 
     def remove(self) -> None:
-        """Forget everything."""
+        """Stop the server and delete its data."""
         self.stop()
         shutil.rmtree(self._home)
 
     def database(self) -> str:
-        """SQLAlchemy's URL of a new one."""
+        """Create a database and return its SQLAlchemy URL."""
         name = f"test_{uuid4().hex}"
         with self._connect() as connection:
             connection.execute(f"CREATE DATABASE {name}".encode())

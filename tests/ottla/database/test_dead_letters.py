@@ -37,18 +37,18 @@ REASON = FailureReason("app.BankError", "the bank does not answer", "Traceback .
 
 
 def dead_letter(number: int, **changes: Any) -> DeadLetterRecord:
-    """One that differs from others by its number, and a minute."""
+    """Return a dead letter with this number, and a time that many minutes after noon."""
     made = DeadLetterRecord(number, ORIGIN, REASON, b"anna", b'{"n": 1}', (("a", b"\xff"),), NOON_MS + number * 60_000)
     return made._replace(**changes)
 
 
 def decision(number: int, verdict: DeadLetterVerdict, *about: int, value: bytes | None = None) -> DeadLetterDecision:
-    """With a payload where there is one."""
+    """Return a decision about dead letters, with a key and a value if `value` is given."""
     return DeadLetterDecision(number, verdict, about, b"anna" if value else None, value, (), NOON_MS)
 
 
 def run(work: Coroutine[Any, Any, T]) -> T:
-    """Within the limit of a test."""
+    """Run a coroutine with the test's time limit."""
 
     async def limited() -> T:
         async with asyncio.timeout(LIMIT_S):
@@ -59,7 +59,7 @@ def run(work: Coroutine[Any, Any, T]) -> T:
 
 @pytest.fixture
 def dead_letters(database: Database) -> DeadLetterTable:
-    """Empty."""
+    """An empty dead-letter table."""
     return DeadLetterTable(database)
 
 
@@ -111,7 +111,7 @@ def test_decisions_count_in_their_order_and_once(dead_letters: DeadLetterTable) 
     run(dead_letters.take("billing", 0, entries, 7))
     run(dead_letters.take("shipping", 0, entries[:4], 4))
     assert state() == told
-    # A copier that has died did not know how far it was.
+    # Replay entries, like a copier that died without knowing its position.
     for start, end in ((0, 5), (3, 7)):
         run(dead_letters.take("billing", start, entries[start:end], end))
         assert state() == told
@@ -158,7 +158,7 @@ def test_pages_follow_on_each_other(dead_letters: DeadLetterTable, newest_first:
 
 
 async def send_to_dead_letters(cluster: Cluster, group: str, count: int) -> None:
-    """So many letters, a decision about the first, and a line that somebody has written there."""
+    """Send `count` dead letters, a hand-written record, and a decision to discard the first dead letter."""
     topic = topic_names.dead_letters(group)
     async with Producer(cluster.grpc) as producer:
         for number in range(count):
@@ -170,7 +170,7 @@ async def send_to_dead_letters(cluster: Cluster, group: str, count: int) -> None
 
 
 class Copying:
-    """Copies the letters of a group, and waits for what is to be seen of it."""
+    """Copies a group's dead letters, and waits until the table shows them."""
 
     def __init__(self, database: Database, cluster: Cluster, group: str) -> None:
         self._copier = Copier(database, group, cluster.grpc)
@@ -178,7 +178,7 @@ class Copying:
         self._group = group
 
     async def until(self, position: int) -> None:
-        """Copy until there, and end."""
+        """Copy until the table has reached `position`, then stop."""
         task = asyncio.get_running_loop().create_task(self._copier.run())
         while await self._dead_letters.position(self._group) != position:
             assert not task.done()
@@ -188,7 +188,7 @@ class Copying:
 
 
 def offsets(dead_letters: DeadLetterTable, group: str) -> list[int]:
-    """Of the records, where they stood."""
+    """Return the original offsets of the group's dead letters."""
     return [each.dead_letter.origin.offset for each in run(dead_letters.find(group=group, status=None))]
 
 

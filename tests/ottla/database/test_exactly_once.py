@@ -53,8 +53,8 @@ class Shop:
 
 
 def lost_commits(monkeypatch: pytest.MonkeyPatch, count: int) -> Callable[[], int]:
-    """Let the relay's transaction fail after its records were sent. Returns a function that says how often that may
-    still happen.
+    """Make the relay's transaction fail `count` times after its records were sent. Returns a function that gives the
+    number of remaining failures.
     """
     settle, left = waiting.settle, [count]
 
@@ -131,7 +131,7 @@ def test_each_order_is_charged_once_though_the_database_crashes(ottla_cluster: C
             try:
                 await asyncio.to_thread(shop.order, number)
             except SQLAlchemyError:
-                # The order may be committed all the same: the table says so.
+                # The order may have been committed anyway; the table decides.
                 await asyncio.sleep(0.02)
 
     async def work() -> None:

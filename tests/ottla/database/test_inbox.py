@@ -21,12 +21,12 @@ payments = Table("payments", MetaData(), Column("number", Integer, nullable=Fals
 
 
 def message(offset: int, topic: str = "orders") -> Message:
-    """As a handler gets it."""
+    """Return a message as a handler receives it."""
     return Message(topic, 0, offset, None, b"", (), 0, 1)
 
 
 def asynchronous(url: str) -> str:
-    """The same database for asyncio; psycopg knows both ways."""
+    """Return the asyncio URL of the same database; psycopg supports both modes with one URL."""
     return url.replace("sqlite:", "sqlite+aiosqlite:")
 
 

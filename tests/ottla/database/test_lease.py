@@ -6,7 +6,7 @@ from ottla.database.lease import LASTS_S, Lease
 
 
 def take(engine: Engine, lease: Lease, now_s: float) -> bool:
-    """In a transaction of its own."""
+    """Try to take the lease, in a separate transaction."""
     with engine.begin() as connection:
         return lease.take(connection, now_s)
 
@@ -23,7 +23,7 @@ def test_the_holder_keeps_the_lease_while_it_renews(engine: Engine) -> None:
 def test_the_lease_of_a_silent_holder_is_taken_over(engine: Engine) -> None:
     first, second, third = Lease("work"), Lease("work"), Lease("work")
     assert take(engine, first, 0)
-    # Their clocks have nothing to do with each other.
+    # The owners' clocks are unrelated.
     assert not take(engine, second, 7000)
     assert not take(engine, third, 100)
     assert not take(engine, second, 7000 + LASTS_S - 1)

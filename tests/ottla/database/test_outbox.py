@@ -30,12 +30,12 @@ from tests.tracked import ROOT
 
 @pytest.fixture
 def outbox(database: Database, ottla_cluster: Cluster) -> Outbox:
-    """Of the test's database and cluster."""
+    """An outbox for the test's database and cluster."""
     return Outbox(database, ottla_cluster.grpc)
 
 
 def drain(outbox: Outbox) -> None:
-    """As a test of a program would."""
+    """Drain the outbox, as a user's test would."""
 
     async def work() -> None:
         async with asyncio.timeout(LIMIT_S):
@@ -45,14 +45,14 @@ def drain(outbox: Outbox) -> None:
 
 
 def add(engine: Engine, outbox: Outbox, topic: str, numbers: Sequence[int], keys: int = 5) -> None:
-    """One transaction."""
+    """Add one record per number to the outbox, in one transaction."""
     with Session(engine) as session, session.begin():
         for number in numbers:
             outbox.add(session, topic, {"number": number}, key=f"key-{number % keys}")
 
 
 def numbers_by_key(records: Sequence[ConsumerRecord]) -> dict[bytes | None, list[int]]:
-    """Each record once, where it came first; no two records have the same id."""
+    """Return each key's numbers in order of first arrival. Checks that different records have different ids."""
     found: defaultdict[bytes | None, list[int]] = defaultdict(list)
     ids: dict[bytes | None, int] = {}
     for each in records:
@@ -177,7 +177,7 @@ def test_a_rejected_record_stays_and_the_others_are_sent(
         assert "headers" in broken
         assert "max.message.bytes" in large
         assert "only records with a key" in keyless
-        # A person helps, and has them sent.
+        # An operator repairs the rows, so that they are sent.
         repaired = update(table).values(error=None, value=b"4", key=b"a", headers="[]")
         connection.execute(repaired)
     assert "set its error to NULL" in caplog.text
@@ -247,7 +247,7 @@ def test_unacknowledged_records_stay_in_the_outbox(
 
 @contextmanager
 def process(url: str, cluster: Cluster) -> Iterator[subprocess.Popen[bytes]]:
-    """Sends the outbox, and is killed in the end."""
+    """Run a process that sends the outbox, and kill it at the end."""
     words = [sys.executable, "-m", "tests.ottla.database.relay_process", url, cluster.grpc]
     with subprocess.Popen(words, cwd=ROOT) as made:
         try:

@@ -19,7 +19,7 @@ from tests.timeouts import LIMIT_S
 
 
 def produced(cluster: Cluster, topic: str, **settings: Any) -> list[int]:
-    """Send one record; the error codes that its delivery is reported with."""
+    """Send one record, and return the error codes of its delivery reports."""
     reports: list[int] = []
     producer = confluent_kafka.Producer({"bootstrap.servers": cluster.kafka, **settings})
     producer.produce(topic, b"paid", callback=lambda error, _: reports.append(error.code() if error else 0))

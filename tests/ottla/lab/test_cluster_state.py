@@ -59,19 +59,19 @@ def test_a_candidate_with_a_full_disk_does_not_hide_the_controller() -> None:
 
 
 class ScriptedNodes(OutsideNodes):
-    """Nodes whose state changes each time that it is looked at."""
+    """Nodes that return the next scripted state on each query."""
 
     def __init__(self, *states: ClusterState) -> None:
         super().__init__(Brokers(""), ALL)
         self.left = list(states)
 
     async def state(self) -> ClusterState:
-        """The next one."""
+        """Return the next state."""
         return self.left.pop(0)
 
 
 def test_a_node_is_in_sync_again_only_after_the_controller_has_confirmed_it() -> None:
-    """Until then the controller may still be about to take it out of the in-sync replicas."""
+    """Until then the controller may still be about to remove the node from the ISR."""
     before = {WHERE: PartitionInfo(2, ALL, ALL)}
     without = {WHERE: PartitionInfo(2, (2, 3), ALL)}
     nodes = ScriptedNodes(ClusterState(2, before, frozenset({1})), ClusterState(2, without), ClusterState(2, before))

@@ -22,7 +22,7 @@ REFUSED = [each for each in ApiKey if each not in (*LEFT_ALONE, ApiKey.METADATA)
 
 
 def codes(message: KafkaMessage) -> Iterator[int]:
-    """All errors that an answer tells, wherever they stand."""
+    """Yield all error codes of a response, including nested ones."""
     for field in message.FIELDS:
         found = getattr(message, field.name)
         if field.name == "error_code" and found:
@@ -32,7 +32,7 @@ def codes(message: KafkaMessage) -> Iterator[int]:
 
 
 def sent(answer: Response, version: int) -> Response:
-    """As a client reads it."""
+    """Encode and decode a response, to get what a client reads."""
     flexible = version >= answer.FLEXIBLE
     return decode(type(answer), version, flexible, memoryview(encode(answer, version, flexible)))
 

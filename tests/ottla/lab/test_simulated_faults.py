@@ -38,7 +38,7 @@ FAULTS: dict[str, Callable[[SimCluster, int], Fault]] = {
 
 
 def with_leader(work: Callable[[SimCluster, int], Awaitable[None]]) -> None:
-    """Do something with a cluster in sync, and with the node that leads its partition."""
+    """Start a cluster that is in sync, and call `work` with it and the id of its partition's leader."""
 
     async def run() -> None:
         cluster = await start(1)

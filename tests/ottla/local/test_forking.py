@@ -1,4 +1,4 @@
-"""Nodes that `ottla local up` forks are as independent of it as programs of their own."""
+"""Nodes that `ottla local up` forks are as independent of it as separately started programs."""
 
 import asyncio
 import os
@@ -29,7 +29,7 @@ def local(*words: str, keeps: tuple[int, ...] = ()) -> "subprocess.CompletedProc
 
 @pytest.fixture
 def folder(tmp_path: Path) -> Iterator[Path]:
-    """For a cluster that is stopped at the end."""
+    """The folder for a cluster, which is stopped after the test."""
     yield tmp_path / "c"
     LocalCluster(tmp_path / "c").down()
 

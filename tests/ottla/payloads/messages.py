@@ -1,4 +1,4 @@
-"""Protobuf messages as protoc would generate them: one within others, one in another file."""
+"""Protobuf messages as protoc would generate them, including a nested one and one in another file."""
 
 from typing import Any
 

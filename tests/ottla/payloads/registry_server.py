@@ -1,4 +1,4 @@
-"""A schema registry for tests: what Confluent's does with the requests that clients send, in memory."""
+"""An in-memory schema registry for tests, which answers client requests like Confluent's."""
 
 import base64
 import json
@@ -14,7 +14,7 @@ NOT_FOUND = {"error_code": 40403, "message": "Schema not found"}
 
 
 class RegistryServer(ThreadingHTTPServer):
-    """Keeps schemas, and notes what it was asked. `answers` and `hangs` make it misbehave."""
+    """Stores schemas and records the requests. `answers` and `hangs` make it misbehave."""
 
     daemon_threads = True
 
@@ -31,7 +31,7 @@ class RegistryServer(ThreadingHTTPServer):
         self._lock = threading.Lock()
 
     def register(self, subject: str, schema: dict[str, Any]) -> int:
-        """Returns the schema's id: one for equal ones."""
+        """Register a schema and return its id. Equal schemas get the same id."""
         kept = {key: schema[key] for key in ("schema", "schemaType", "references") if schema.get(key)}
         with self._lock:
             if kept not in self.schemas:
@@ -43,7 +43,7 @@ class RegistryServer(ThreadingHTTPServer):
             return found
 
     def answer(self, method: str, path: str, query: str, body: Any) -> tuple[int, Any]:
-        """Status and JSON."""
+        """Return the HTTP status and the JSON body for a request."""
         if found := re.fullmatch(r"/schemas/ids/(\d+)", path):
             number = int(found[1])
             if not 0 < number <= len(self.schemas):
@@ -64,7 +64,7 @@ class RegistryServer(ThreadingHTTPServer):
         return 404, {"error_code": 404, "message": "HTTP 404 Not Found"}
 
     def _formatted(self, schema: dict[str, Any], query: str) -> tuple[int, Any]:
-        """Of .proto files the text, unless the descriptor is wanted, which other schemas have not (as in Redpanda)."""
+        """Return .proto text unless the descriptor is requested. Only Protobuf schemas have one (as in Redpanda)."""
         wanted = query == "format=serialized"
         if schema.get("schemaType") == "PROTOBUF":
             return 200, schema if wanted else {**schema, "schema": 'syntax = "proto3"; ...'}
@@ -82,7 +82,7 @@ class _Handler(BaseHTTPRequestHandler):
     server: RegistryServer
 
     def do_GET(self) -> None:
-        """Answer."""
+        """Handle a request."""
         self._serve()
 
     do_POST = do_GET  # noqa: N815
@@ -109,12 +109,12 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(text)
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
-        """Says nothing."""
+        """Suppress the request log."""
 
 
 @contextmanager
 def registry() -> Iterator[RegistryServer]:
-    """Serves until the end."""
+    """Run a registry server until the block ends."""
     with RegistryServer() as server:
         thread = threading.Thread(target=server.serve_forever, kwargs={"poll_interval": 0.01})
         thread.start()

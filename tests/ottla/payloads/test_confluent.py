@@ -39,14 +39,14 @@ def theirs(server: RegistryServer) -> Iterator[SchemaRegistryClient]:
 
 
 class Item(msgspec.Struct):
-    """In orders."""
+    """An item of an order."""
 
     name: str
     price: Decimal
 
 
 class Order(msgspec.Struct):
-    """With what Avro has types for."""
+    """An order whose fields use Avro's types."""
 
     customer: str
     at: datetime
@@ -56,7 +56,7 @@ class Order(msgspec.Struct):
 
 @dataclass
 class OrderData:
-    """The same, and a field that writers do not know."""
+    """An order as a dataclass, with a field that writers do not know."""
 
     customer: str
     at: datetime
@@ -65,14 +65,14 @@ class OrderData:
 
 
 class ItemModel(pydantic.BaseModel):
-    """The same."""
+    """`Item` as a pydantic model."""
 
     name: str
     price: Decimal
 
 
 class OrderModel(pydantic.BaseModel):
-    """The same."""
+    """`Order` as a pydantic model."""
 
     customer: str
     at: datetime
@@ -90,7 +90,7 @@ ITEM = {
 
 
 def order_schema(item: Any) -> dict[str, Any]:
-    """item: the type, or its name."""
+    """Return the Avro schema of an order. item: the schema of an item, or its name."""
     return {
         "type": "record",
         "name": "Order",
@@ -117,7 +117,7 @@ MODEL = OrderModel.model_validate(DATA)
 
 
 def read(server: RegistryServer, annotation: Any, value: bytes | None) -> Any:
-    """By a program that knows nothing yet."""
+    """Decode a value with a new registry client, which has no cached schemas."""
 
     async def decode() -> Any:
         return await Decoder(annotation, SchemaRegistry(server.url)).decode(value)
@@ -139,7 +139,7 @@ def test_avro_of_confluent_becomes_structs_dataclasses_models_and_dicts(
 
 
 def test_avro_with_references(server: RegistryServer, theirs: SchemaRegistryClient) -> None:
-    """One of them is needed twice, and by its short name."""
+    """The schema `Item` is referenced twice, once by its short name."""
     theirs.register_schema("money", Schema(json.dumps(ITEM), "AVRO"))
     item = SchemaReference("shop.Item", "money", 1)
     schema = Schema(json.dumps(order_schema("Item")), "AVRO", [item])
@@ -184,7 +184,7 @@ MESSAGES = [
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda each: each.DESCRIPTOR.name)
 def test_protobuf_both_ways(server: RegistryServer, theirs: SchemaRegistryClient, message: Any) -> None:
-    """Messages within messages, too, and a file that imports another."""
+    """This includes nested messages, and a file that imports another."""
     kind = type(message)
     value = ProtobufSerializer(kind, theirs)(message, CONTEXT)
 

@@ -163,7 +163,7 @@ def test_without_the_right_to_register_a_registered_schema_is_found(server: Regi
 
 
 def test_circular_references_terminate(server: RegistryServer) -> None:
-    """And so do those that nobody defines."""
+    """References to types that no schema defines terminate, too."""
     other = {"name": "Other", "subject": "other", "version": 1}
     schema = json.dumps({**ORDER, "fields": [{"name": "other", "type": "Other"}]})
     server.register("other", {"schema": schema, "references": [other]})
@@ -173,7 +173,7 @@ def test_circular_references_terminate(server: RegistryServer) -> None:
 
 
 def test_a_recursive_schema_is_read_and_ends_at_a_depth() -> None:
-    """fastavro alone ends the process with five thousand trees in each other."""
+    """Without the limit, fastavro crashes the process on five thousand nested trees."""
     schema = AvroSchema(json.dumps(TREE))
     leaf: dict[str, Any] = {"size": b"1", "left": None, "others": {}}
     tree = {"size": b"2", "left": leaf, "others": {"more": [leaf, {**leaf, "left": leaf}]}}

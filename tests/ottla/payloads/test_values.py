@@ -19,7 +19,7 @@ from tests.ottla.payloads import messages
 
 
 class Order(msgspec.Struct):
-    """JSON."""
+    """An order as a msgspec struct, encoded as JSON."""
 
     customer: str
     cents: int = 0
@@ -28,7 +28,7 @@ class Order(msgspec.Struct):
 
 @dataclass
 class OrderData:
-    """The same."""
+    """An order as a dataclass."""
 
     customer: str
     cents: int = 0
@@ -36,38 +36,38 @@ class OrderData:
 
 @attrs.define
 class OrderAttrs:
-    """The same."""
+    """An order as an attrs class."""
 
     customer: str
     cents: int = 0
 
 
 class OrderDict(TypedDict):
-    """The same."""
+    """An order as a TypedDict."""
 
     customer: str
     cents: int
 
 
 class OrderModel(pydantic.BaseModel):
-    """The same."""
+    """An order as a pydantic model."""
 
     customer: str
     cents: int = 0
 
 
 class Stranger:
-    """Nobody knows how to make one."""
+    """A class that no decoder supports."""
 
 
 class WithStranger(msgspec.Struct):
-    """msgspec itself would say so with the first record."""
+    """Contains an unsupported type, which msgspec itself would report only with the first record."""
 
     others: dict[str, list[Stranger]]
 
 
 def decode(annotation: Any, value: bytes | None) -> Any:
-    """As a handler is given it."""
+    """Decode a value in the same way as for a handler."""
     return asyncio.run(Decoder(annotation).decode(value))
 
 

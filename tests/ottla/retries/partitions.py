@@ -13,15 +13,15 @@ from ottla.retries.core.retry_log_records import FROM_SOURCE, RetryLogRecord, Re
 from ottla.retries.core.retry_log_state import RetryLogState
 
 Handler = Callable[[bytes, int], Failure | None]
-"""Gets a record's key and the time. Returns how it fails, or None. Raises CrashError."""
+"""Takes a record's key and the time. Returns the failure, or None on success. May raise CrashError."""
 
 
 class CrashError(Exception):
-    """The handler ends its process."""
+    """Simulates a handler that crashes its process."""
 
 
 class Partition:
-    """One partition in the memory of the present process."""
+    """One partition in the memory of the current process."""
 
     def __init__(
         self, process: "Process", keys: Sequence[bytes], log: list[tuple[bytes | None, RetryLogRecord]]
@@ -35,7 +35,7 @@ class Partition:
         for at, (key, mark) in enumerate(log):
             retry_state.read(at, key, mark)
         self.suspects = list(retry_state.tried)
-        """Offsets of records that the last process may not have survived."""
+        """Offsets of records that may have crashed the previous process."""
         self.engine = RetryEngine(
             *(process.retry, retry_state, 0, "", HandlerLimits(process.concurrency)),
             *(process.health, process.calls.join()),
@@ -68,7 +68,7 @@ class Process:
     """Handles all partitions of a topic, and is replaced when it crashes."""
 
     def __init__(self, retry: Retry, partitions: list[list[bytes]], handler: Handler, concurrency: int = 16) -> None:
-        """partitions: the keys of the records of each."""
+        """partitions: the record keys of each partition."""
         self.retry = retry
         self.concurrency = concurrency
         self.now_ms = 0
@@ -79,7 +79,7 @@ class Process:
         self.health: HandlerHealth
         self.tries: Counter[bytes] = Counter()
         self.dead_letters: list[bytes] = []
-        """Their keys."""
+        """The keys of the dead letters."""
         self._handler = handler
         self._keys = partitions
         self._logs: list[list[tuple[bytes | None, RetryLogRecord]]] = [[] for _ in partitions]

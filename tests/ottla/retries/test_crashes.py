@@ -31,7 +31,7 @@ def test_only_the_record_that_crashes_its_process_is_given_up(attempts: int, bom
 
 
 def test_a_record_that_was_handled_is_not_suspected() -> None:
-    """It is handled again after each crash, because nothing was committed."""
+    """The record is handled again after each crash, because nothing was committed."""
 
     def handle(key: bytes, _now_ms: int) -> Failure | None:
         if key == b"bomb":

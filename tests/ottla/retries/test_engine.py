@@ -1,4 +1,4 @@
-"""Per key the effects happen in order, nothing is lost, and nothing is skipped: through kills, zombies and failures."""
+"""Effects happen in order per key, and no record is lost or skipped, despite kills, zombies and failures."""
 
 from copy import copy
 
@@ -24,7 +24,7 @@ CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone
 
 
 def check(world: World) -> None:
-    """Records that were dead letters in between come late unless their key waits for them."""
+    """Check for loss and for order per key. A redriven dead letter may come late, unless its key waits for it."""
     waits = world.retry.after_exhaustion is not AfterExhaustion.SKIP
     died = {each.offset for each in world.dead_letters}
     firsts: dict[int, int] = {}
@@ -72,7 +72,7 @@ def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together:
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("rebalances", [0, 6])
 def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterExhaustion) -> None:
-    """Not those that have failed in an outage or when another one ended the process: see `World`."""
+    """A record is not given up for failing in an outage, or because another one killed the process: see `World`."""
     retry = copy(RETRY)
     retry.after_exhaustion, retry.attempts = after, 4
     for seed in range(histories(20)):
@@ -85,7 +85,7 @@ def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterE
 
 
 def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
-    """All that may run now."""
+    """Begin and return all calls that may run now."""
     return list(iter(lambda: engine.begin_call(now_ms), None))
 
 
@@ -176,7 +176,7 @@ def test_a_batch_waits_for_a_record_whose_attempt_is_stored_first() -> None:
 
 
 def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tuple[int, bytes, int]]) -> RetryEngine:
-    """Has read what the last one has written, and gets the same records."""
+    """Return the next owner's engine, which has read the previous owner's writes and fetched the same records."""
     for at, act in enumerate(engine.take()):
         assert isinstance(act, StoreAttempt)
         retry_state.read(at, None, attempt_mark(RetryRecordType.ATTEMPT, act.offset, act.dead_letter, act.tries))
@@ -186,7 +186,7 @@ def next_owner(engine: RetryEngine, retry_state: RetryLogState, records: list[tu
 
 
 def test_only_the_record_that_ends_its_consumer_is_given_up() -> None:
-    """A stream breaks with a thousand records, each time that one of them comes."""
+    """One record breaks its stream on each delivery, and takes all other records in flight with it."""
     records = [(offset, b"%d" % offset, 0) for offset in range(10)]
     retry_state = RetryLogState()
     engine = next_owner(RetryEngine(RETRY, retry_state, 0, ""), retry_state, records)

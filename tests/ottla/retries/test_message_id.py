@@ -25,7 +25,7 @@ def origin(record: ConsumerRecord) -> RecordOrigin:
 
 
 def retried(record: ConsumerRecord, main: str, number: int) -> ConsumerRecord:
-    """The record in the next retry topic of `main`, or among its dead letters."""
+    """Return the record as it appears in the next retry topic of `main`, or in its dead-letter topic."""
     step = RetryTopicStep(STEPS, main, number)
     headers = step.headers(record.headers, origin(record), REASON, 0)
     return read(step.next_topic(REASON), 70 + number, tuple(headers), "T2")

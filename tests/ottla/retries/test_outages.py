@@ -34,7 +34,7 @@ def test_an_outage_gives_up_nothing(count: int, partitions: int) -> None:
 
 
 def test_attempts_in_an_outage_that_was_not_noticed_do_not_count() -> None:
-    """It has ended before a record was out of attempts. Then one of them fails again."""
+    """The outage ends before any record runs out of attempts. Then one record fails again."""
     failed_again: set[bytes] = set()
 
     def handle(key: bytes, now_ms: int) -> Failure | None:

@@ -6,7 +6,7 @@ from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 
 
 def read(*marks: tuple[RetryLogRecord, bytes] | RetryLogRecord) -> RetryLogState:
-    """Of one key."""
+    """Replay these retry log records, all for the same key."""
     retry_state = RetryLogState()
     for at, each in enumerate(marks):
         mark, value = each if isinstance(each, tuple) and not isinstance(each, RetryLogRecord) else (each, b"")

@@ -1,7 +1,7 @@
-"""A partition, its retry log, its dead letters and its group in a few lists; owners of the partition that die, are
-replaced, and go on as zombies for a while; and a person who sends dead letters again.
+"""A model of a partition, its retry log, its dead letters and its group. The partition's owners die, are replaced, and
+continue as zombies for a while; an operator redrives dead letters.
 
-Every act is carried out at a random moment, in the order in which an owner's own appends were made.
+Each action is carried out at a random time, but the appends of one owner keep their order.
 """
 
 import random
@@ -34,8 +34,8 @@ CLEAN_FROM = 30
 
 
 class Record(NamedTuple):
-    """In the source. failures: calls that fail before one succeeds. fatal: each fails, and more are of no use, until
-    somebody has sent it again. deadly: so many calls end their process.
+    """A record of the source partition. failures: number of calls that fail before one succeeds. non_retryable: every
+    call fails until the record is redriven. deadly: number of calls that kill their process.
     """
 
     offset: int
@@ -51,21 +51,21 @@ class Record(NamedTuple):
 
 
 class Effect(NamedTuple):
-    """A handler has returned."""
+    """A successful handler call."""
 
     offset: int
     owner: int
 
 
 class DeadLetterCopy(NamedTuple):
-    """In the topic of dead letters."""
+    """A record in the dead-letter topic."""
 
     offset: int
     key: bytes | None
 
 
 class Entry(NamedTuple):
-    """In the retry log."""
+    """A record in the retry log."""
 
     key: bytes | None
     mark: RetryLogRecord
@@ -73,7 +73,7 @@ class Entry(NamedTuple):
 
 
 class Owner:
-    """A worker that has, or believes to have, the partition."""
+    """A worker that owns the partition, or believes that it does."""
 
     def __init__(self, world: "World", generation: int) -> None:
         self.world = world
@@ -92,11 +92,11 @@ class Owner:
 
     @property
     def is_zombie(self) -> bool:
-        """Whether somebody else has the partition."""
+        """Whether another worker owns the partition now."""
         return self.generation != self.world.generation
 
     def step(self) -> None:
-        """One thing, by chance."""
+        """Take one random step."""
         world, engine = self.world, self.engine
         rng = world.rng
         if self.limits.together and engine.next_batch_size:
@@ -126,7 +126,7 @@ class Owner:
         self.engine.fetched([(each.offset, each.key, 0) for each in records])
 
     def _call(self) -> None:
-        """One handler comes to its end, with one record or with all."""
+        """Finish one handler call, with one record or with the whole batch."""
         world, rng = self.world, self.world.rng
         batch = [self.running.pop(rng.randrange(len(self.running)))]
         if self.limits.together:
@@ -216,7 +216,7 @@ class Owner:
         self.seen = len(self.world.log)
 
     def _clean(self) -> None:
-        """Somebody may claim the partition in the middle of it."""
+        """Rewrite the retry log and drop its old records. Another worker may claim the partition meanwhile."""
         world, engine = self.world, self.engine
         self._look()
         position = engine.position()
@@ -237,13 +237,13 @@ class Owner:
 
 
 class Person:
-    """Sends the dead letters of a key again, or asks for a record that waits; may be killed between any two steps."""
+    """An operator who redrives a key's dead letters or acts on a waiting record. May be killed between steps."""
 
     def __init__(self, world: "World") -> None:
         self.steps = self._ask(world) if world.outages and world.rng.random() < 0.2 else self._work(world)
 
     def _ask(self, world: "World") -> Iterator[None]:
-        """Have a record tried at once, or given up."""
+        """Request that a waiting record is retried at once, or given up."""
         claim = world.claim
         yield
         waiting = list(world.retry_state().waiting())
@@ -274,7 +274,7 @@ class Person:
 
 
 class World:
-    """Equal seeds make equal histories."""
+    """The whole simulation. The same seed gives the same history."""
 
     def __init__(
         self,
@@ -287,8 +287,8 @@ class World:
         deadly: bool = False,
         outages: int = 0,
     ) -> None:
-        """zombies_work: whether handlers go on whose worker has lost the partition. Its appends do in any case.
-        deadly: some handlers end their process. outages: so many times all handlers fail for a while.
+        """zombies_work: whether a worker that has lost the partition still runs handlers; it appends in any case.
+        deadly: some handlers kill their process. outages: number of periods in which all handlers fail.
         """
         self.zombies_work = zombies_work
         self.together = together
@@ -302,11 +302,11 @@ class World:
         self.log_start = 0
         self.dead_letters: list[DeadLetterCopy] = []
         self.settled: set[int] = set()
-        """Letters about which somebody has decided."""
+        """Dead letters whose redrive has been recorded."""
         self.fixed: set[int] = set()
-        """Offsets of records that somebody has sent again."""
+        """Offsets of the records that were redriven."""
         self.came_back: set[int] = set()
-        """Letters that were handled again, or given up again."""
+        """Dead letters that were handled again, or given up again."""
         self.person: Person | None = None
         self.committed = (0, "")
         self.generation = 0
@@ -321,12 +321,12 @@ class World:
     def _record(self, offset: int, deadly: bool) -> Record:
         kind = self.rng.random()
         failures = self.rng.randint(1, 12) if kind < 0.25 else 0
-        # Some always do, until they are dead letters that somebody fixes.
+        # Some records always kill their process, until they become dead letters and are fixed.
         ends = self.rng.choice((1, 5, 10**9)) if deadly and 0.5 < kind < 0.53 else 0
         return Record(offset, self.rng.choice(KEYS), failures, kind > 0.97, ends)
 
     def fails(self, offset: int) -> bool:
-        """A call of the handler; whoever sends a record again has fixed what was wrong."""
+        """Whether this handler call fails. A redriven record counts as fixed."""
         record = self.source[offset]
         if any(begin_ms <= self.now_ms < end_ms for begin_ms, end_ms in self.outages):
             return True
@@ -336,19 +336,19 @@ class World:
         return record.non_retryable or self.calls[offset] <= record.failures
 
     def kills(self, offset: int) -> bool:
-        """Whether the call ends its process."""
+        """Whether this handler call kills its process."""
         self.deaths[offset] += 1
         return offset not in self.fixed and self.deaths[offset] <= self.source[offset].deadly
 
     def dies(self, owner: Owner) -> None:
-        """The process of a handler."""
+        """Kill an owner's process."""
         if owner.is_zombie:
             self.owners.remove(owner)
         else:
             self.rebalance(dead=owner)
 
     def append(self, key: bytes | None, mark: RetryLogRecord, value: bytes = b"") -> int:
-        """To the retry log, through the headers that it has there."""
+        """Append a record to the retry log, and check that its headers round-trip."""
         found = read(mark.headers())
         assert found == mark
         if mark.kind is RetryRecordType.CLAIM:
@@ -365,7 +365,7 @@ class World:
         return retry_state
 
     def commit(self, generation: int, position: tuple[int, str]) -> bool:
-        """The coordinator refuses who has lost the partition."""
+        """Commit a position. The coordinator rejects an owner that has lost the partition."""
         if generation != self.generation:
             return False
         assert position[0] >= self.committed[0], "a group never goes back"
@@ -373,7 +373,7 @@ class World:
         return True
 
     def rebalance(self, dead: Owner | None = None) -> None:
-        """Somebody else gets the partition; the old owner is dead, or does not know yet."""
+        """Give the partition to a new owner; the old owner is dead, or does not know yet."""
         self.generation += 1
         waiting = {each.offset for each in self.retry_state().waiting()}
         had = {each.offset for each in self.effects if each.offset < self.committed[0]}
@@ -384,7 +384,7 @@ class World:
         self.owners = [*living, Owner(self, self.generation)]
 
     def run(self, rebalances: int) -> None:
-        """Until each handler has returned, with an owner that stays in the end."""
+        """Rebalance several times, then keep one owner until every record is handled."""
         for _ in range(rebalances):
             self.rebalance()
             for _ in range(self.rng.randint(5, 200)):

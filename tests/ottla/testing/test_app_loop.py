@@ -117,7 +117,7 @@ def test_the_loop_of_a_coroutine_continues_while_a_handler_runs() -> None:
         in_time.append(answered.wait(LIMIT_S))
 
     async def answer() -> None:
-        """Stand for a server in the test's loop that the handler calls."""
+        """Stand in for a server in the test's loop that the handler calls."""
         answered.set()
 
     async def work() -> None:

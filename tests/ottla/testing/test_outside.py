@@ -90,7 +90,7 @@ def test_the_marker_at_the_end_is_skipped(ottla_cluster):
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[Cluster]:
-    """Nodes that are none of the session under test."""
+    """Running nodes that do not belong to the pytest session under test."""
     with ottla.Embedded(nodes=3) as cluster:
         yield cluster
 

@@ -30,7 +30,7 @@ class LostMetadata:
         self.cluster = cluster
 
     async def make(self, topic: str, *replicas: int, records: int = 3) -> None:
-        """A topic with one partition, and acknowledged records in it."""
+        """Create a topic with one partition, and write acknowledged records to it."""
         wanted = NewTopic(name=topic, assignments=(replicas,))
         await self.ask(CreateTopics(topics=(wanted,)), lambda: self.knows(topic, replicas))
         for number in range(records):
@@ -41,12 +41,12 @@ class LostMetadata:
         await self.ask(DeleteTopics(names=(topic,)), lambda: not self.knows(topic, ()))
 
     async def move(self, topic: str, *replicas: int) -> None:
-        """Move a topic's partition, to the end."""
+        """Reassign a topic's partition, and wait until the move is complete."""
         wanted = Reassignment(topic=topic, partition=0, replicas=replicas)
         await self.ask(AlterPartitionReassignments(reassignments=(wanted,)), lambda: self.knows(topic, replicas))
 
     async def ask(self, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
-        """Ask living nodes until one has done it and all know it."""
+        """Send the request to a live node repeatedly, until `done()` holds."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + LIMIT_S
         while not done():
@@ -59,7 +59,7 @@ class LostMetadata:
             await asyncio.sleep(0.01)
 
     def knows(self, topic: str, replicas: Iterable[int]) -> bool:
-        """Whether a living node knows the topic with these replicas, or with any."""
+        """Whether any live node knows the topic with these replicas, or at all if `replicas` is empty."""
         for broker in self.cluster.brokers():
             found = broker.image.partition(topic, 0)
             if found is not None and (not replicas or found.replicas == tuple(replicas)):
@@ -87,12 +87,12 @@ class LostMetadata:
             await asyncio.sleep(0.05)
 
     async def stop(self, *nodes: int, power_loss: bool = False) -> None:
-        """The processes end."""
+        """Kill the nodes, or cut their power."""
         for node_id in nodes:
             await (self.cluster.node(node_id).cut_power() if power_loss else self.cluster.node(node_id).kill())
 
     async def recover(self, node_id: int) -> None:
-        """`ottla quorum recover` on one node, which is started; the others are down."""
+        """Run `ottla quorum recover` on one node and start it; the other nodes are down."""
         node = self.cluster.node(node_id)
         store = await RaftStore.open(node.disk)
         rng = self.cluster.stream(f"recovery of {node_id} in life {node.lives}")
@@ -102,7 +102,7 @@ class LostMetadata:
         await until(lambda: serves(node), LIMIT_S, "the survivor alone")
 
     async def join(self, *nodes: int) -> None:
-        """Start nodes; those that a recovery has left behind end once and are started again."""
+        """Start nodes. A node that a recovery has left behind exits once, and is started again."""
         for node_id in nodes:
             node = self.cluster.node(node_id)
             node.start()
@@ -116,7 +116,7 @@ class LostMetadata:
                 await until(lambda: serves(node), LIMIT_S, "the node's way back")  # noqa: B023
 
     async def join_again(self, node_id: int) -> None:
-        """Start a node without its metadata log, which does not fit to the cluster's any more."""
+        """Start a node without its metadata log, which no longer matches the cluster's."""
         await self.cluster.node(node_id).disk.remove(FOLDER)
         await self.join(node_id)
 

@@ -31,7 +31,7 @@ def _run(work: Work, seed: int = 1, voters: tuple[int, ...] = (1, 2, 3)) -> None
 
 @pytest.mark.parametrize("seed", range(histories(12)))
 def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: int) -> None:
-    """Row 10. The others may lose power at any moment after the records are acknowledged."""
+    """Row 10. Nodes 1 and 2 may lose power at any moment after the records are acknowledged."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster
@@ -45,7 +45,7 @@ def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: i
         for node in cluster.nodes[:2]:
             await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
             assert await stray(node) == {"late": ["late/0", "late/1", "late/2"]}
-        # The name is free, and what lies there does not get in the way, whatever happens to the namesake.
+        # The name is free: a new topic with that name does not conflict with the stray log, even after a restart.
         await lab.make("late", 2, 1, records=1)
         await lab.stop(1)
         await lab.join(1)
@@ -57,7 +57,7 @@ def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: i
 
 @pytest.mark.parametrize("recovered", [False, True])
 def test_logs_deleted_or_moved_while_a_node_was_down_are_removed(recovered: bool) -> None:
-    """Also when the cluster was recovered since, by a node that knows of it."""
+    """This also holds if the cluster was since recovered from a node that knows of the deletion and the move."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster
@@ -81,7 +81,7 @@ def test_logs_deleted_or_moved_while_a_node_was_down_are_removed(recovered: bool
 
 
 def test_two_recoveries_of_one_log_are_told_apart() -> None:
-    """Node 2 is recovered although node 3 was before: what was made in between is as unknown to it as to a stranger."""
+    """Node 2 is recovered after node 3 already was. It knows nothing of the topics that were created in between."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster
@@ -97,7 +97,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
         for number in range(40):
             await lab.make(f"after-{number}", 2, records=0)
         for node_id in (1, 3):
-            # Each history counts one recovery: the nodes do not find out by themselves that they were left behind.
+            # Both histories count one recovery, so the nodes cannot detect that they were left behind.
             await lab.join_again(node_id)
             node = cluster.node(node_id)
             await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
@@ -107,7 +107,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
 
 
 def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None:
-    """No recovery marks it: the only voter resumes from an older state."""
+    """No recovery marks the rollback: the only voter just resumes from an older state."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster

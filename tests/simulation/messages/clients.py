@@ -1,9 +1,9 @@
-"""Clients of MessagingService at simulated brokers, and what must hold whatever happens to nodes, disks and network:
+"""Clients of MessagingService on simulated brokers, and the invariants under node, disk and network faults:
 
-M1: what was published with one request id stands in the log once, however often and wherever it was sent.
-M2: a record whose acknowledgment is kept is not delivered again.
-M3: the next record of a key comes when the one before it is settled.
-M4: in the end all is delivered.
+M1: a request id's records are in the log once, however often and to whichever node the request was sent.
+M2: a record is not delivered again after its acknowledgment was confirmed.
+M3: the next record of a key is delivered only after the previous one is settled.
+M4: all records are delivered eventually.
 """
 
 import asyncio
@@ -42,7 +42,7 @@ class Journal:
         self.delivered = 0
 
     def leaves(self, record: pb.ReceivedRecord) -> None:
-        """A node sends a record on its way."""
+        """Check M2 and M3 when a node sends a record."""
         which = key, number = _which(record)
         assert which not in self.kept, f"{which} is delivered again after its ack was kept (M2)"
         assert number == 1 or (key, number - 1) in self.settled, (
@@ -69,7 +69,7 @@ class Publisher:
         self._rng = cluster.stream(f"publisher of {self._keys}")
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop`, and until the last one is answered."""
+        """Publish until `stop` is set and the last request is answered."""
         numbers = dict.fromkeys(self._keys, 0)
         while not stop.is_set():
             key = self._rng.choice(self._keys)
@@ -79,7 +79,7 @@ class Publisher:
             await asyncio.sleep(self._rng.uniform(0.001, 0.05))
 
     async def publish(self, key: str, number: int) -> None:
-        """One record, until it is answered."""
+        """Publish one record, retrying until it is answered."""
         record = log_pb2.Record(key_text=key, value_text=str(number))
         name = f"{key}/{number}"
         request = pb.PublishRequest(topic=TOPIC, records=[record], request_id=name)
@@ -114,53 +114,53 @@ class Line:
         self._down: asyncio.Queue[pb.ConsumeResponse] = asyncio.Queue(4)
 
     async def read(self) -> pb.ConsumeRequest:
-        """For the node."""
+        """Node side: receive the client's next request."""
         message = await self._up.get()
         await asyncio.sleep(self._rng.uniform(0.0001, 0.002))
         return message
 
     async def write(self, message: pb.ConsumeResponse) -> None:
-        """For the node."""
+        """Node side: send a response."""
         for record in message.records:
             self._journal.leaves(record)
         await asyncio.sleep(self._rng.uniform(0.0001, 0.002))
         await self._down.put(message)
 
     async def abort(self, code: grpc.StatusCode, details: str, _metadata: Any) -> None:
-        """For the node."""
+        """Node side: abort the call."""
         assert code is grpc.StatusCode.UNAVAILABLE, f"{code}: {details}"
         raise grpc.aio.AbortError
 
     def say(self, message: pb.ConsumeRequest) -> None:
-        """For the client."""
+        """Client side: send a request."""
         self._up.put_nowait(message)
 
     async def hear(self) -> pb.ConsumeResponse:
-        """For the client."""
+        """Client side: receive the next response."""
         return await self._down.get()
 
     @property
     def has_more(self) -> bool:
-        """For the client."""
+        """Client side: whether a response is waiting."""
         return not self._down.empty()
 
 
 def subscribe(max_outstanding_records: int) -> pb.ConsumeRequest:
-    """A client's first word."""
+    """Return a client's first request."""
     wanted = pb.Subscription(group=GROUP, topics=[TOPIC], text=True, max_outstanding_records=max_outstanding_records)
     return pb.ConsumeRequest(subscribe=wanted)
 
 
 class OnlookersLine(Line):
-    """That of a client which has ended its side with its first word, as grpcurl does."""
+    """The stream of a client that half-closes after its first request, as grpcurl does."""
 
     async def read(self) -> Any:
-        """For the node."""
+        """Node side: receive the first request, then EOF."""
         return grpc.aio.EOF if self._up.empty() else await super().read()
 
 
 async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list[tuple[str, int]]:
-    """Records that a broker shows to who can acknowledge nothing, until it ends the stream."""
+    """Return the records that a broker sends on a half-closed stream, which cannot acknowledge, until it ends."""
     line: Any = OnlookersLine(cluster.stream("onlooker"), journal)
     line.say(subscribe(100))
     listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
@@ -175,7 +175,7 @@ async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list
 
 
 class Worker:
-    """Consumes at one node after the other; acknowledges, refuses, is slow, and dies now and then."""
+    """Consumes from one node after another; acks, nacks, is slow, and dies now and then."""
 
     def __init__(self, cluster: SimCluster, journal: Journal, name: str) -> None:
         self._cluster = cluster
@@ -185,10 +185,10 @@ class Worker:
         self.at = 0
         """The node that it talks to."""
         self.calm = False
-        """Whether it neither refuses nor dies any more."""
+        """If set, the worker no longer nacks or dies."""
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop`."""
+        """Consume until `stop` is set."""
         while not stop.is_set():
             brokers = self._cluster.brokers()
             if brokers:
@@ -246,5 +246,5 @@ async def _served(listener: GrpcConsume, line: Any) -> None:
     except grpc.aio.AbortError:
         return
     except OSError:
-        # All that the dead hear of their disks.
+        # A killed node gets an OSError from its disk.
         return

@@ -27,13 +27,13 @@ from tests.simulation.workload import call
 
 CALL_S = 2.0
 IN_ORDER = 3
-"""Records of a key that are due at the same time."""
+"""The number of records that a client sends in a row with the same due time."""
 
 
 class Promise(NamedTuple):
-    """A record that was acknowledged, and the first moment at which it may be there.
+    """An acknowledged record, and the earliest time at which it may appear in the topic.
 
-    group: of those that have to come in their order: a client, and the time for which it gave them in time.
+    group: (client, due time), if it was acknowledged before that time. A group's records must arrive in order.
     """
 
     value: str
@@ -50,24 +50,24 @@ class Entry(NamedTuple):
 
 
 def request(value: str, name: str, **when: object) -> pb.PublishRequest:
-    """One record, with its client's name as its key."""
+    """Return a request with one record, whose key is its client's name."""
     record = log_pb2.Record(key_text=value.partition("/")[0], value_text=value)
     return pb.PublishRequest(topic=TOPIC, records=[record], request_id=name, **when)  # type: ignore[arg-type]
 
 
 def at(wall_ms: int) -> Timestamp:
-    """A time as clients give it."""
+    """Convert milliseconds to the protobuf timestamp that clients send."""
     return Timestamp(seconds=wall_ms // 1000, nanos=wall_ms % 1000 * 1_000_000)
 
 
 async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishResponse:
-    """At one node. Raises OttlaError."""
+    """Publish to one node, without retries. Raises OttlaError."""
     listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
     return await listener.one(ANYBODY, sent, CALL_S)
 
 
 async def publish_with_retries(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.PublishResponse:
-    """At one node after the other, until it is acknowledged."""
+    """Publish to random nodes until the request is acknowledged."""
     rng = cluster.stream(f"{name} {sent.request_id}")
     while True:
         brokers = cluster.brokers()
@@ -84,7 +84,7 @@ async def publish_with_retries(cluster: SimCluster, name: str, sent: pb.PublishR
 
 
 async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], stop: asyncio.Event) -> None:
-    """Some records for the same later moment, one after the other, and again."""
+    """Repeatedly send a few records with the same due time, one after the other."""
     rng = cluster.stream(f"client {name}")
     numbers = itertools.count()
     while not stop.is_set():
@@ -92,7 +92,7 @@ async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], 
         due_ms = cluster.wall_ms() + delay_ms
         for _ in range(IN_ORDER):
             value = f"{name}/{next(numbers)}"
-            # With a delay each try may count again from when it is taken.
+            # A relative delay may start again with each attempt that a node accepts.
             relative = rng.random() < 0.3
             if relative:
                 due_ms = max(due_ms, cluster.wall_ms() + delay_ms)
@@ -105,7 +105,7 @@ async def keep_sending(cluster: SimCluster, name: str, promises: list[Promise], 
 
 
 async def create_delays_topic(cluster: SimCluster) -> None:
-    """With one partition, so that one node coordinates all delays."""
+    """Create the delays topic with one partition, so that one node coordinates all delays."""
     topic = NewTopic(
         name=DELAYS_TOPIC,
         partitions=1,
@@ -124,7 +124,7 @@ async def create_delays_topic(cluster: SimCluster) -> None:
 
 
 def committed(cluster: SimCluster) -> list[Entry]:
-    """All that consumers can see of the topic, partition by partition."""
+    """Return all committed records of the topic, partition by partition."""
     found: list[Entry] = []
     for number in cluster.brokers()[0].image.topics_by_name[TOPIC].partitions:
         replicas = []
@@ -134,7 +134,7 @@ def committed(cluster: SimCluster) -> list[Entry]:
             if replica is not None:
                 replicas.append(replica)
         if not replicas:
-            # It is being made.
+            # The partition is still being created.
             continue
         best = max(replicas, key=lambda each: each.high_watermark)
         offset = best.log.log_start_offset
@@ -148,7 +148,7 @@ def committed(cluster: SimCluster) -> list[Entry]:
 
 
 async def until_all_came(cluster: SimCluster, promises: list[Promise], limit_s: float) -> None:
-    """Every promise is kept. Raises AssertionError."""
+    """Wait until every acknowledged record is in the topic. Raises AssertionError."""
     wanted = {each.value for each in promises}
     loop = asyncio.get_running_loop()
     until_s = loop.time() + limit_s
@@ -158,7 +158,7 @@ async def until_all_came(cluster: SimCluster, promises: list[Promise], limit_s: 
 
 
 def check(promises: list[Promise], found: list[Entry]) -> None:
-    """Once, not before its time, and in the order in which it was sent. Raises AssertionError."""
+    """Check that each record arrived once, not early, and in the order in which it was sent. Raises AssertionError."""
     values = [each.value for each in found]
     assert len(set(values)) == len(values), "a record is there twice"
     when = {each.value: each.timestamp_ms for each in found}

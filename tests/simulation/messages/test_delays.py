@@ -53,7 +53,7 @@ async def begin(seed: int) -> SimCluster:
 
 
 async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> int:
-    """Clients under faults, then peace. Returns how many records were acknowledged."""
+    """Run clients under faults, then heal the cluster. Returns how many records were acknowledged."""
     cluster = await begin(seed)
     stop = asyncio.Event()
     promises: list[Promise] = []
@@ -87,14 +87,14 @@ def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(first:
 
 
 class Death:
-    """Stops a node between two acts, so that it can be killed there. The first one that gets there is the victim."""
+    """Halts a node between two steps, so that it can be killed there. The first node to get there is the victim."""
 
     def __init__(self) -> None:
         self.reached = asyncio.Event()
         self.victim = -1
 
     def marks(self, node_id: int) -> bool:
-        """Whether this is the victim, from now on."""
+        """Make this node the victim unless there already is one. Returns whether it became the victim."""
         if self.reached.is_set():
             return False
         self.victim = node_id
@@ -102,13 +102,13 @@ class Death:
         return True
 
     async def here(self, node_id: int) -> None:
-        """The victim does nothing more."""
+        """Block forever if this node becomes the victim."""
         if self.marks(node_id):
             await asyncio.Event().wait()
 
 
 def hold_back(death: Death, until: asyncio.Event, patch: pytest.MonkeyPatch) -> None:
-    """Nobody sends what is due again before that."""
+    """Once there is a victim, no node sends due records until `until` is set."""
     send = PartitionDelivery._send
 
     async def sent(self: PartitionDelivery) -> bool:
@@ -120,7 +120,7 @@ def hold_back(death: Death, until: asyncio.Event, patch: pytest.MonkeyPatch) -> 
 
 
 def when_kept(death: Death, patch: pytest.MonkeyPatch) -> None:
-    """The records are in the log of delays, and nobody was told."""
+    """Crash point: the records are in the delay log, and the client has no response yet."""
     keep = DelayLeader.handle_rpc
 
     async def kept(self: DelayLeader, sent: Any) -> Any:
@@ -132,7 +132,7 @@ def when_kept(death: Death, patch: pytest.MonkeyPatch) -> None:
 
 
 def when_due(death: Death, patch: pytest.MonkeyPatch) -> None:
-    """The coordinator has read them, and sent them to nobody."""
+    """Crash point: the coordinator has read the due records, but has not sent them."""
     publish = PublishService.publish
 
     async def due(self: PublishService, *sent: Any) -> Any:
@@ -143,7 +143,7 @@ def when_due(death: Death, patch: pytest.MonkeyPatch) -> None:
 
 
 def when_appended(death: Death, patch: pytest.MonkeyPatch) -> None:
-    """They are in their topic, and its leader has not answered."""
+    """Crash point: the records are in their topic, and its leader has not responded."""
     append = PublishLeader.handle_rpc
 
     async def appended(self: PublishLeader, sent: Any) -> Any:
@@ -155,7 +155,7 @@ def when_appended(death: Death, patch: pytest.MonkeyPatch) -> None:
 
 
 def when_answered(death: Death, patch: pytest.MonkeyPatch) -> None:
-    """They are in their topic, and the coordinator knows it, but not its log."""
+    """Crash point: the records are in their topic, and the coordinator knows that but has not logged it."""
     publish = PublishService.publish
 
     async def answered(self: PublishService, *sent: Any) -> Any:
@@ -167,7 +167,7 @@ def when_answered(death: Death, patch: pytest.MonkeyPatch) -> None:
 
 
 def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
-    """That they are delivered was appended to the log of delays, and is on no disk."""
+    """Crash point: the delivery was appended to the delay log, but is not on any disk yet."""
     done = PartitionDelivery._done
 
     def said(self: PartitionDelivery, sent: Any) -> None:
@@ -210,7 +210,7 @@ def test_a_crash_at_any_step_neither_loses_nor_duplicates(
 
 
 def waiting(cluster: SimCluster) -> int:
-    """How many delays are not delivered, as far as their coordinator's log says; -1: there is none."""
+    """Return the number of undelivered records in the coordinator's log, or -1 if no coordinator is loaded."""
     for broker in cluster.brokers():
         for shard in broker.delay_leader.runtime.served():
             if shard._loaded:
@@ -219,7 +219,7 @@ def waiting(cluster: SimCluster) -> int:
 
 
 async def grow(cluster: SimCluster) -> None:
-    """The topic has SEVEN partitions, and all know it."""
+    """Grow the topic to SEVEN partitions, and wait until all brokers know."""
     wanted = CreatePartitions(topic=TOPIC, total_count=SEVEN)
     while not all(len(each.image.topics_by_name[TOPIC].partitions) == SEVEN for each in cluster.brokers()):
         for broker in cluster.brokers():
@@ -229,7 +229,7 @@ async def grow(cluster: SimCluster) -> None:
 
 
 async def kept_for(cluster: SimCluster, due_ms: int) -> list[Promise]:
-    """A record for each of some keys, of which some belong elsewhere once the topic has grown."""
+    """Publish a delayed record for each of six keys. Some keys map to another partition once the topic has grown."""
     promises = []
     for name in "abcdef":
         sent = request(f"{name}/0", f"growth {name}", deliver_at=at(due_ms))
@@ -254,7 +254,7 @@ def test_a_key_is_partitioned_when_it_is_due() -> None:
 
 
 def test_a_record_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The coordinator dies when the records are in their topic, which grows before the next one sends them again."""
+    """The coordinator dies after the records reach their topic, which grows before its successor resends them."""
 
     async def run() -> None:
         cluster = await begin(2)
@@ -274,7 +274,7 @@ def test_a_record_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pyte
 
 
 def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The records were in their topic, whose log has forgotten the ids of their requests since."""
+    """The records reached their topic before the outage, and its log has since forgotten their request ids."""
 
     async def run(seed: int) -> None:
         cluster = await begin(seed)
@@ -292,7 +292,7 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
             await until(lambda: settled(cluster, PARTITIONS), LATE_S, "equal replicas")
             for broker in cluster.brokers():
                 for partition in broker.replicas.partitions.values():
-                    # Like periodic housekeeping; a newly opened log counts from its opening.
+                    # Like periodic housekeeping; a newly opened log counts the expiry time from its opening.
                     partition.log.expire_producers(cluster.wall_ms() + 2 * KEPT_MS)
             forgotten.set()
             await until_all_came(cluster, promises, LATE_S)
@@ -305,7 +305,7 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
 
 
 def test_a_clock_change_delivers_the_records_due_by_then() -> None:
-    """They were an hour behind, and nobody waits for the hour to pass."""
+    """The clocks jump an hour ahead, and the nodes do not wait for the original delay to pass."""
 
     async def run() -> None:
         cluster = await begin(3)
@@ -322,7 +322,7 @@ def test_a_clock_change_delivers_the_records_due_by_then() -> None:
 
 
 def test_delayed_records_of_a_deleted_topic_are_dropped() -> None:
-    """A topic that is made under the same name is another one."""
+    """A topic that is recreated under the same name is a different topic."""
 
     async def run() -> None:
         cluster = await begin(4)
@@ -340,7 +340,7 @@ def test_delayed_records_of_a_deleted_topic_are_dropped() -> None:
 
 
 def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client is told at once: there will be no room for a while."""
+    """The client gets an error at once, because there will be no room for a while."""
     monkeypatch.setattr(delay_leader, "WAITING_MAX", 6)
 
     async def run() -> None:

@@ -28,13 +28,13 @@ LEAVE_S = 30.0
 
 
 def record_holders() -> WeakSet[Any]:
-    """All in this process. Earlier tests may have left some."""
+    """Return all objects in this process that hold records. Earlier tests may have left some."""
     return WeakSet(each for each in gc.get_objects() if type(each) in HOLDS_RECORDS)
 
 
 @pytest.fixture
 def _no_collector() -> Iterator[None]:
-    """As on a node that has run for a while: what is frozen may not be looked at for an hour."""
+    """Disable the garbage collector: a long-running node may not collect its frozen objects for an hour."""
     gc.collect()
     gc.disable()
     yield

@@ -29,7 +29,7 @@ REPLICATED = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 
 
 class Bugs:
-    """Stands where the log is: a consumer that dies of a bug must not go unnoticed."""
+    """Replaces the logger and raises logged exceptions, so that a consumer that dies of a bug is noticed."""
 
     def __getattr__(self, name: str) -> object:
         return self._exception if name == "exception" else self._nothing
@@ -47,7 +47,7 @@ def _loud_bugs(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> Journal:
-    """Publishers and workers under faults, then peace."""
+    """Run publishers and workers under faults, then heal the cluster."""
     cluster = SimCluster(seed)
     cluster.static |= REPLICATED
     cluster.start_all()
@@ -91,7 +91,7 @@ def test_messages_survive_random_faults(first: int) -> None:
             error.add_note(f"seed {seed}")
             raise
         assert journal.published
-        # Where few are published, nobody may have heard of it.
+        # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
         kept += len(journal.kept)
     assert kept
 
@@ -99,16 +99,16 @@ def test_messages_survive_random_faults(first: int) -> None:
 @pytest.mark.extended
 @pytest.mark.parametrize("seed", [1058, 2483, 3149])
 def test_earlier_failures_do_not_recur(seed: int) -> None:
-    """1058: a position overtook a later one, and the group went back.
+    """1058: a commit overtook a later one, and the group's offset went back.
 
-    2483: a member never heard what it had got, as its coordinator had died with the answer.
-    3149: a node handed out again what others had got while it had no lease.
+    2483: a member never learned its assignment, because its coordinator died before it responded.
+    3149: a node delivered records again that other members had received while it had no lease.
     """
     assert simulate(scenario(seed)).kept
 
 
 async def small_cluster(seed: int) -> SimCluster:
-    """With a topic of one partition, and what groups need."""
+    """Return a cluster with a one-partition topic and the offsets topic."""
     cluster = SimCluster(seed)
     cluster.static |= REPLICATED
     cluster.start_all()
@@ -119,7 +119,7 @@ async def small_cluster(seed: int) -> SimCluster:
 
 @pytest.mark.extended
 def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() -> None:
-    """In virtual time, a tenth of it the worker's own pause. Its old member is not waited for."""
+    """In virtual time, including the worker's own pause of up to 0.1 s. The group does not wait for the old member."""
 
     async def run(seed: int) -> float:
         cluster = await small_cluster(seed)
@@ -164,7 +164,7 @@ def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
 
 
 def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() -> None:
-    """It waits for longer than the pause after which an onlooker has seen all."""
+    """The stream stays open for longer than the idle time after which a half-closed stream normally ends."""
 
     async def run() -> list[tuple[str, int]]:
         cluster = await small_cluster(1)

@@ -1,4 +1,4 @@
-"""Pull and Acknowledge while nodes stop as planned, and while a group gets another coordinator."""
+"""Pull and Acknowledge during controlled shutdowns, and while a group's coordinator moves."""
 
 import asyncio
 from typing import Any
@@ -22,15 +22,15 @@ from tests.soak import histories
 
 PAUSE_S = 0.05
 WORKS_S = 0.3
-"""So long a client has a record at most."""
+"""The longest time for which a client holds a record."""
 DEADLINE_MS = 300
 STOP_S = 5.0
 MOVED_S = 2.0
-"""A new coordinator delivers within that time, as clients acknowledge what the old one has lent."""
+"""A new coordinator delivers within this time, because clients acknowledge the records leased by the old one."""
 
 
 class Script:
-    """Pulls at any node, and acknowledges at any node a moment later."""
+    """A client that pulls from a random node, and acknowledges at a random node a moment later."""
 
     def __init__(self, cluster: SimCluster, journal: Journal, name: str) -> None:
         self._cluster = cluster
@@ -38,7 +38,7 @@ class Script:
         self._rng = cluster.stream(name)
 
     async def run(self, stop: asyncio.Event) -> None:
-        """Until `stop`."""
+        """Pull and acknowledge until `stop` is set."""
         wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], text=True, max_records=5, max_wait_ms=2000)
         while not stop.is_set():
             found = await self._ask(lambda listener: listener.pull(ANYBODY, wanted, None))
@@ -56,7 +56,7 @@ class Script:
             self._journal.kept |= which
 
     async def _ask(self, work: Any) -> Any:
-        """As clients do: the same again, at any node, until it is answered."""
+        """Retry the same request at random nodes until it is answered, as clients do."""
         while True:
             broker = self._rng.choice(self._cluster.brokers() or [None])
             if broker is not None:
@@ -174,7 +174,7 @@ async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
 
 @pytest.mark.parametrize("seed", range(histories(5)))
 def test_a_new_coordinator_delivers_at_once_and_no_acknowledgement_is_lost(seed: int) -> None:
-    """As after each restart of a node, when it leads its partitions again."""
+    """The coordinator moves like this after each restart of a node, when the node leads its partitions again."""
 
     async def run() -> None:
         cluster = await small_cluster(seed)

@@ -29,7 +29,7 @@ class World(Protocol):
 
 
 class Consumer:
-    """Answers of an older `life` are not heard any more; requests on an older `connection` get nowhere."""
+    """A consumer. It ignores responses from an earlier `life`, and requests on an earlier `connection` are lost."""
 
     def __init__(self, world: World, rng: random.Random, name: str, instance: str | None) -> None:
         self.world, self.rng, self.name, self.instance = world, rng, name, instance
@@ -45,24 +45,24 @@ class Consumer:
         self._last_commit: dict[str, Any] = {}
 
     def start(self) -> None:
-        """A new process."""
+        """Start a new process."""
         self.life += 1
         self.up, self.member_id = True, ""
         self._join()
 
     def die(self) -> None:
-        """Without a word."""
+        """Crash without leaving the group."""
         self.life += 1
         self.up = self.reads = False
 
     def leave(self) -> None:
-        """As a consumer that is closed; a static one says nothing."""
+        """Close the consumer. A static member sends no LeaveGroup."""
         if self.instance is None and self.member_id:
             self._ask("leave", {})
         self.die()
 
     def reconnect(self) -> None:
-        """An answer did not come: the connection is given up, and what was under way with it."""
+        """Drop the connection and its in-flight requests after a request has timed out."""
         self.life += 1
         self.connection += 1
         if self.reads:
@@ -71,7 +71,7 @@ class Consumer:
             self._join()
 
     def woken(self) -> None:
-        """It is time to do something."""
+        """Take the next action: join, or send a heartbeat and perhaps a commit."""
         if not self.up:
             return
         if not self.reads:
@@ -100,18 +100,18 @@ class Consumer:
         self._ask("commit", self._last_commit)
 
     def _committed_in_this_generation(self) -> dict[int, int]:
-        """Its own commits may be under way still when it reads what is committed."""
+        """Return the offsets of its last commit, which may still be in flight when it fetches the offsets."""
         last = (self._last_commit.get("member_id"), self._last_commit.get("generation"))
         same = last == (self.member_id, self.generation)
         return self._last_commit["offsets"] if same else {}
 
     def _commit_again(self) -> None:
-        """A part of the program that has not noticed the rebalance: this must be refused (G3)."""
+        """Commit like a thread that has missed the rebalance. The coordinator must reject this (G3)."""
         if self._last_commit.get("generation", self.generation) < self.generation:
             self._ask("commit", self._last_commit)
 
     def answered(self, kind: str, response: Any) -> None:
-        """An answer to what it asked in this life."""
+        """Handle the response to a request from the current `life`."""
         if isinstance(response, OttlaError):
             self._refused(kind, response.code)
         elif kind == "join":

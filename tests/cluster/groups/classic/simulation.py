@@ -1,7 +1,7 @@
 """A classic group under seeded faults: its clients, the network to its coordinator, and its log.
 
-Requests of one connection arrive in their order or not at all. The log commits late; at a change of leaders some of
-what was not committed yet survives, nobody is told of it, and the next coordinator begins from the records.
+The requests of a connection arrive in order or not at all. The log commits with a delay. When the leader changes, some
+uncommitted records survive without being acknowledged, and the next coordinator loads its state from the log.
 """
 
 import heapq
@@ -29,7 +29,7 @@ from tests.cluster.groups.lab import GROUP, REBALANCE_MS, SESSION_MS, Lab
 
 ANSWER_MS = 5_000
 RETENTION_MS = 60_000
-# A member whose answer to its join was lost is waited for this long (NEW_MEMBER_JOIN_TIMEOUT_MS), and a rebalance more.
+# The group waits this long for a member whose join response was lost (NEW_MEMBER_JOIN_TIMEOUT_MS), plus a rebalance.
 FAULTS = ("move", "move", "die", "leave", "pause", "twin", "all leave", "stranger", "expire")
 QUIET_MS = 5 * 60_000 + 3 * REBALANCE_MS + 2 * SESSION_MS
 
@@ -40,7 +40,7 @@ class Node(Lab):
     def __init__(self, simulation: "Simulation", seed: int) -> None:
         super().__init__(delay_ms=simulation.delay_ms, seed=seed, offsets_retention_ms=RETENTION_MS)
         self.keeps = False
-        # Everything goes through the log that the simulation moves.
+        # The simulation decides when the log commits.
         self.simulation = simulation
 
     @property
@@ -65,7 +65,7 @@ class Node(Lab):
         self.simulation.told(pending_reply, response)
 
     def keep(self, steps: int) -> None:
-        """The high watermark moves over so many steps."""
+        """Advance the high watermark past this many steps."""
         held, self.held = self.held[:steps], self.held[steps:]
         for step in held:
             self._kept(step)
@@ -81,8 +81,8 @@ class Node(Lab):
 
 
 class Simulation:
-    """`play` for a while, then `settle`; the invariants are looked at after every event. `breaks`: connections break,
-    too, of those who live as of those who do not.
+    """Call `play`, then `settle`. The invariants are checked after every event. With `breaks`, the connections of both
+    live and dead consumers also break.
     """
 
     def __init__(self, seed: int, *, breaks: bool = False) -> None:
@@ -107,7 +107,7 @@ class Simulation:
         instance = f"static-{number}" if self.rng.random() < 0.4 else None
         return Consumer(self, random.Random(self.rng.getrandbits(32)), f"c{number}", instance)
 
-    # The world of consumers.
+    # The consumers' side.
 
     def after(self, ms: int, event: Callable[[], None]) -> None:
         self._number += 1
@@ -137,12 +137,12 @@ class Simulation:
             self.after(ANSWER_MS + patient, exchange.late)
 
     def reply(self, exchange: "Exchange", response: Any) -> None:
-        """The answer is on its way."""
+        """Send a response over the lossy network."""
         if not self._lost():
             self.after(self._network_ms(), lambda: exchange.heard(response))
 
     def when_awake(self, consumer: Consumer, event: Callable[[], None]) -> bool:
-        """Whether a consumer can do something now; if it is paused the event comes again when it is not."""
+        """Return whether the consumer can act now. If it is paused, reschedule the event for the end of the pause."""
         wait_ms = consumer.paused_until_ms - self.now_ms
         if wait_ms > 0:
             self.after(wait_ms, event)
@@ -163,7 +163,7 @@ class Simulation:
         self.after(1_000, lambda: self.start(consumer))
 
     def start(self, consumer: Consumer) -> None:
-        """Unless it runs, or another one with its instance id."""
+        """Start a consumer, unless it or another one with its instance id is already running."""
         if self._over:
             return
         same = [each for each in self.consumers if each.instance == consumer.instance]
@@ -201,7 +201,7 @@ class Simulation:
         self.reply(exchange, response)
 
     def appended(self, step: GroupStep) -> None:
-        """Records come into the log of the leader, and will be committed after a while."""
+        """Check the records that the leader appends, and schedule their commit."""
         assert self.node is not None
         before = [*self.node.log, *(record for each in self.node.held for record in each.records)]
         group = self.node.coordinator.groups.classic.get(GROUP)
@@ -234,7 +234,7 @@ class Simulation:
     # Faults.
 
     def move(self, down_ms: int) -> None:
-        """Another node leads: it has what was committed, and some of what was not."""
+        """Move the coordinator to another node, which has all committed records and some uncommitted ones."""
         node, self.node = self.node, None
         if node is None:
             return
@@ -305,7 +305,7 @@ class Simulation:
         return lambda: self.start(consumer)
 
     def _stranger(self) -> None:
-        """Somebody commits who is no member: an administrator, or somebody who thinks that it is."""
+        """Commit as a non-member: an administrator, or a client that wrongly believes that it is a member."""
         node = self.node
         if node is None:
             return
@@ -347,7 +347,7 @@ class Simulation:
             self.node.wall_ms = 1_700_000_000_000 + self.now_ms
 
     def run(self, ms: int) -> None:
-        """Let so much time pass."""
+        """Let `ms` milliseconds pass."""
         end = self.now_ms + ms
         while self.now_ms < end:
             due = self._events[0][0] if self._events else end
@@ -364,7 +364,7 @@ class Simulation:
                 self.watch.seen({where.partition: each.offset for where, each in found.items()})
 
     def play(self, ms: int) -> None:
-        """Consumers come, and faults."""
+        """Start the consumers and inject faults for `ms` milliseconds."""
         for each in self.consumers:
             self.after(self.rng.randrange(3_000), self._starter(each))
         self.after(2_000, self._fault)
@@ -372,7 +372,7 @@ class Simulation:
         self.run(ms)
 
     def settle(self) -> None:
-        """No faults any more: everybody reads on, and everything is answered."""
+        """End the faults, and check that all consumers make progress and all requests are answered."""
         self.faults = False
         for each in self.consumers:
             self.start(each)
@@ -424,12 +424,12 @@ class Exchange:
         return True
 
     def heard(self, response: Any) -> None:
-        """The answer has come."""
+        """Deliver the response to the consumer."""
         if self._is_waited_for(lambda: self.heard(response)):
             self.consumer.answered(self.kind, response)
 
     def late(self) -> None:
-        """No answer has come in time."""
+        """Handle the request's timeout."""
         if self._is_waited_for(self.late):
             self.consumer.reconnect()
 

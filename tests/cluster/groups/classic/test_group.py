@@ -38,7 +38,7 @@ def test_a_new_member_is_told_its_id_first_and_joins_with_it() -> None:
 
 
 def test_a_member_with_the_longest_name_can_be_written() -> None:
-    """Its id, made of the name, was longer than a text may be: struct.error for the whole group."""
+    """The member id is built from the name and exceeded the string limit: the whole group failed with struct.error."""
     lab = Lab()
     lab.settled("é" * (32767 // 2))
     assert encode_value(lab.log[-1].value)
@@ -136,7 +136,7 @@ def test_a_member_that_syncs_too_late_is_removed() -> None:
 
 
 def test_a_live_member_that_never_syncs_is_removed_after_the_rebalance_timeout() -> None:
-    """The others have theirs already; nobody would ever read what was meant for it."""
+    """The other members already have their assignments, so nobody would ever read this member's partitions."""
     lab = Lab(delay_ms=100)
     tickets = [lab.join(client=each) for each in ("a", "b", "c")]
     lab.sleep(101)
@@ -306,7 +306,7 @@ def test_the_next_coordinator_knows_the_generation_and_gives_everybody_a_session
 
 
 def test_a_static_member_that_came_back_is_known_to_the_next_coordinator() -> None:
-    """Else the new process is fenced after a failover, and the old one may commit again."""
+    """Otherwise the new process is fenced after a failover, and the old one may commit again."""
     lab = Lab()
     old = lab.answers[lab.join(instance="i", client="a")].member_id
     lab.sync(old, 1, {old: b"all"}, "i")

@@ -13,7 +13,7 @@ LEAST = {"commits": 1000, "moves": 200, "REBALANCE_IN_PROGRESS": 100, "fenced": 
 
 
 def simulate(seed: int, *, breaks: bool = False) -> Counter[str]:
-    """One history. Returns how often what happened."""
+    """Run one simulation. Returns how often each kind of event occurred."""
     simulation = Simulation(seed, breaks=breaks)
     try:
         simulation.play(200_000)

@@ -7,7 +7,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitK
 
 
 class Watch:
-    """Positions are of partitions 0.. of one topic. A process is told apart by its member id."""
+    """Tracks the offsets and owners of the partitions of one topic. The member id identifies a process."""
 
     def __init__(self) -> None:
         self.acknowledged: dict[int, int] = {}
@@ -25,21 +25,21 @@ class Watch:
         retention_ms: int,
         has_members: bool,
     ) -> None:
-        """Records come into the log after those `before`, kept or not."""
+        """Check records that are appended after `before`, which includes uncommitted records."""
         for key, value in records:
             if not isinstance(key, OffsetCommitKey) or value is not None:
                 continue
             assert not has_members, f"the position of {key.partition} expires under its readers"
             last = [each.value for each in before if each.key == key][-1]
             if last is None:
-                # It expires a second time before the first is committed.
+                # The offset expires again before its first tombstone is committed.
                 continue
             assert isinstance(last, OffsetCommitValue)
             age_ms = wall_ms - last.commit_timestamp
             assert age_ms >= retention_ms, f"a position of {key.partition} expires at {age_ms} ms"
 
     def kept(self, records: Iterable[GroupRecord]) -> None:
-        """Records are committed."""
+        """Check records when the log commits them."""
         for key, value in records:
             if isinstance(key, GroupMetadataKey):
                 if value is None:
@@ -58,7 +58,7 @@ class Watch:
             self._kept[key.partition] = value.offset
 
     def assigned(self, member_id: str, process: str, generation: int, partitions: Iterable[int]) -> None:
-        """A member is told what it reads. process: its instance id if it has one, else its member id."""
+        """Check an assignment that a member receives. process: its instance id if it has one, else its member id."""
         self._newest_generation = max(self._newest_generation, generation)
         assert generation == self._newest_generation, "an older generation is assigned again"
         owners = self._owners.setdefault(generation, {})
@@ -68,7 +68,7 @@ class Watch:
             self._holder[each] = member_id
 
     def accepted(self, member_id: str, generation: int, offsets: dict[int, int]) -> None:
-        """A commit is acknowledged."""
+        """Check an offset commit when it is acknowledged."""
         if member_id:
             assert generation == self._newest_generation, f"a commit of generation {generation}"
         for partition, offset in offsets.items():

@@ -37,22 +37,22 @@ PARTITION = PartitionRegistration(replicas=(1,), isr=(1,), leader=1)
 
 
 def topic_id(name: str, life: int = 1) -> UUID:
-    """The same for the same name; another one when the topic is recreated."""
+    """Return an id that depends only on the name and on `life`, which changes when the topic is recreated."""
     return UUID(int=random.Random(f"{name} {life}").getrandbits(128))
 
 
 def parts(*wanted: tuple[str, int]) -> Assignment:
-    """By topics' names."""
+    """Build an assignment from topic names and partition numbers."""
     return frozenset(AssignedPartition(topic_id(name), number) for name, number in wanted)
 
 
 def all_of(**topics: int) -> Assignment:
-    """Every partition of topics with so many."""
+    """Return all partitions of these topics, given their partition counts."""
     return parts(*((name, number) for name, count in topics.items() for number in range(count)))
 
 
 def wire_partitions(partitions: Iterable[AssignedPartition]) -> tuple[TopicPartitions, ...]:
-    """As a member sends them."""
+    """Convert partitions to the form in which a member sends them."""
     return tuple(TopicPartitions(topic_id=each.topic_id, partitions=(each.partition,)) for each in sorted(partitions))
 
 
@@ -69,7 +69,7 @@ def assigned(response: ConsumerGroupHeartbeatResponse) -> Assignment | None:
 
 
 class Harness:
-    """`hold`: appended steps are not committed before `commit`."""
+    """If `hold` is set, appended steps stay uncommitted until `commit` is called."""
 
     def __init__(self, topics: Mapping[str, int] | None = None, settings: GroupSettings | None = None) -> None:
         self.settings = settings or GroupSettings()
@@ -85,7 +85,7 @@ class Harness:
         self.set_topics(**(topics or {"t": 3}))
 
     def set_topics(self, *lives: Mapping[str, int], **topics: int) -> None:
-        """The metadata changes. lives: which life of a topic it is, when not the first."""
+        """Replace the topics in the metadata. lives: the `life` of each recreated topic (see `topic_id`)."""
         life = {name: number for each in lives for name, number in each.items()}
         self.topics = TopicsSnapshot(
             {
@@ -97,16 +97,16 @@ class Harness:
 
     @property
     def group(self) -> ConsumerGroup:
-        """The one that tests talk of."""
+        """The group under test."""
         return self.coordinator.groups.consumer.groups[G]
 
     @property
     def phase(self) -> str:
-        """As tools would see it."""
+        """The group's state as admin tools see it."""
         return self.group.committed.phase.value
 
     def pending_reply(self) -> PendingReply[Any]:
-        """A new request."""
+        """Return the pending reply for a new request."""
         self._tickets += 1
         return PendingReply(self._tickets)
 
@@ -114,7 +114,7 @@ class Harness:
         """Apply a step like a shard."""
         self.log += [(encode_key(key), encode_value(value)) for key, value in step.records]
         if step.records and (self.hold or self.held):
-            # A log commits in its order.
+            # A log commits in order.
             self.held.append(step)
         else:
             self._kept(step)
@@ -127,13 +127,13 @@ class Harness:
             self.perform(step.kept())
 
     def commit(self) -> None:
-        """Everything that is held."""
+        """Commit all held steps."""
         held, self.held = self.held, []
         for step in held:
             self._kept(step)
 
     def lose_last(self, cause: OttlaError) -> None:
-        """The last append has failed at once: its bytes are not in the log."""
+        """Fail the last append immediately, so that its records are not in the log."""
         step = self.held.pop()
         del self.log[len(self.log) - len(step.records) :]
         for pending_reply, _ in step.answers:
@@ -155,7 +155,7 @@ class Harness:
         self.coordinator.loaded(self.clock)
 
     def send(self, request: ConsumerGroupHeartbeatRequest, caller: MemberClient = CALLER) -> PendingReply[Any]:
-        """A heartbeat; its answer is in `answers` when it is committed. Raises CoordinatorError."""
+        """Send a heartbeat. Its response appears in `answers` once it is committed. Raises CoordinatorError."""
         pending_reply = self.pending_reply()
         self.perform(
             self.coordinator.groups.consumer_heartbeat(request, caller, SeesAllTopics(), pending_reply, self.clock)
@@ -179,13 +179,13 @@ class Harness:
         return answer
 
     def later(self, ms: int) -> None:
-        """Time goes by, and what was due is done."""
+        """Advance the clock and expire the deadlines that are due."""
         self.clock = Timestamps(self.clock.now_ms + ms, self.clock.wall_ms + ms)
         for group_id in self.coordinator.group_ids():
             self.perform(self.coordinator.expire(group_id, self.clock))
 
     def settle(self, *members: str) -> None:
-        """Members that do what they are told, until nothing changes."""
+        """Let the members acknowledge their assignments until nothing changes."""
         for _ in range(10):
             before = dict(self.group.current.members)
             for each in members:
@@ -201,7 +201,7 @@ class Harness:
 
 
 def heartbeat(member: str, epoch: int, owned: Assignment | None = None, **fields: Any) -> ConsumerGroupHeartbeatRequest:
-    """A request; what is not said keeps Kafka's null."""
+    """Build a heartbeat request. Omitted fields keep Kafka's null value."""
     return ConsumerGroupHeartbeatRequest(
         group_id=G,
         member_id=member,
@@ -212,7 +212,7 @@ def heartbeat(member: str, epoch: int, owned: Assignment | None = None, **fields
 
 
 def first_heartbeat(member: str, *topics: str, **fields: Any) -> ConsumerGroupHeartbeatRequest:
-    """A member joins; it reads `t` when nothing is said."""
+    """Build the heartbeat with which a member joins. It subscribes to `t` by default."""
     return heartbeat(
         member, 0, frozenset(), **{"subscribed_topic_names": topics or ("t",), "rebalance_timeout_ms": 60_000, **fields}
     )

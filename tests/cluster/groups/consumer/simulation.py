@@ -1,7 +1,7 @@
 """Realistic members of a KIP-848 group, with a lossy network and coordinator failovers.
 
-A member has one heartbeat under way at a time. It lets partitions go before it takes new ones, both after a while, and
-says what it has with every full heartbeat. An answer that does not come in time is a lost one: it asks again, in full.
+A member has one heartbeat in flight at a time. It releases partitions before it takes new ones, both after a delay, and
+reports its partitions in every full heartbeat. If a response times out, it sends a full heartbeat again.
 """
 
 import random
@@ -29,7 +29,7 @@ SETTINGS = GroupSettings(consumer_session_timeout_ms=SESSION_MS, consumer_heartb
 
 @dataclass
 class Client:
-    """One process. has: what it reads; wanted: what it was told to read. paused_until_ms: it does nothing at all."""
+    """A process. has: the partitions it reads; wanted: its assignment. It does nothing before `paused_until_ms`."""
 
     name: str
     topics: tuple[str, ...]
@@ -48,16 +48,16 @@ class Client:
 
     @property
     def member_id(self) -> str:
-        """A new one with each life."""
+        """The member id, which changes with each restart."""
         return f"{self.name}-{self.life}"
 
     def forget(self) -> None:
-        """Everything is let go at once; what comes next is a first heartbeat."""
+        """Drop all partitions at once, so that the next heartbeat rejoins the group."""
         self.has = self.wanted = NOTHING
         self.epoch, self.in_full, self.revoke_at_ms = 0, True, None
 
     def heard(self, answer: ConsumerGroupHeartbeatResponse, now_ms: int) -> None:
-        """An answer."""
+        """Handle a heartbeat response."""
         self.epoch, self.in_full = answer.member_epoch, False
         self.next_beat_ms = now_ms + INTERVAL_MS
         found = assigned(answer)
@@ -66,7 +66,7 @@ class Client:
             self.revoke_at_ms = now_ms + self.rng.choice((0, TICK_MS, 5 * TICK_MS))
 
     def work(self, now_ms: int) -> None:
-        """Let go first, take new ones afterwards; then say so at once."""
+        """Release revoked partitions first, then take new ones. Report each change at once."""
         if self.revoke_at_ms is None or self.revoke_at_ms > now_ms:
             return
         if self.has - self.wanted:
@@ -78,8 +78,8 @@ class Client:
 
 
 class Simulation:
-    """`faults`: whether the network loses, members pause and the coordinator moves; with `breaks` connections break,
-    too, of those who live as of those who do not. prefix: of the members' ids.
+    """While `faults` is set, messages are lost, members pause and the coordinator moves. With `breaks`, the connections
+    of both live and dead members also break. `prefix` is the prefix of the member ids.
     """
 
     def __init__(self, seed: int, *, same_topics: bool, breaks: bool = False, prefix: str = "") -> None:
@@ -103,11 +103,11 @@ class Simulation:
 
     @property
     def now_ms(self) -> int:
-        """The time of everybody."""
+        """The time that the coordinator and all members share."""
         return self.harness.clock.now_ms
 
     def run(self, ms: int) -> None:
-        """So much time, tick by tick; the invariant is checked after each."""
+        """Run for `ms` milliseconds, and check the invariant after each tick."""
         end = self.now_ms + ms
         while self.now_ms < end:
             self.harness.later(TICK_MS)
@@ -146,7 +146,7 @@ class Simulation:
                 client.forget()
 
     def _restart(self, client: Client) -> None:
-        """A process ends, in order or by a crash, and another one begins."""
+        """Stop a process, cleanly or by a crash, and start a new one."""
         if self.rng.random() < 0.6:
             self._leave_group(client, -2 if client.instance_id else -1)
         client.forget()
@@ -208,7 +208,7 @@ class Simulation:
         try:
             pending_reply = self.harness.send(request)
             if self.faults and self.rng.random() < 0.1:
-                # The same bytes once more; the second answer is heard.
+                # Send a duplicate. The member receives the response to the duplicate.
                 pending_reply = self.harness.send(request)
         except CoordinatorError as error:
             self._refused(client, error)
@@ -228,7 +228,7 @@ class Simulation:
             client.in_full = True
 
     def check(self) -> None:
-        """G3: of all who read a partition, one at most is a member that could commit what it has read."""
+        """G3: at most one of the clients that read a partition is a member that could commit its offset."""
         owners: dict[AssignedPartition, str] = {}
         for client in self.clients:
             if not client.has or not self._may_commit(client):
@@ -240,7 +240,7 @@ class Simulation:
             self._check_group()
 
     def _may_commit(self, client: Client) -> bool:
-        """Whether it would be accepted now or, were it told its newest epoch, then."""
+        """Return whether the client's commit would be accepted, now or once it has learned its latest epoch."""
         group = self.harness.coordinator.groups.consumer.groups.get(G)
         if group is None or client.member_id not in group.current.members:
             request = OffsetCommitRequest(
@@ -263,7 +263,7 @@ class Simulation:
             assert given == state.owners, f"seed {self.seed}"
 
     def settled(self) -> bool:
-        """Whether every partition is read by exactly one who asked, as evenly as can be."""
+        """Return whether every subscribed partition has exactly one reader, and the load is balanced."""
         living = [each for each in self.clients if not each.stopped]
         wanted = self.harness.topics.partitions({name for each in living for name in each.topics})
         everything = {AssignedPartition(topic, number) for topic, count in wanted.items() for number in range(count)}

@@ -68,7 +68,7 @@ def test_uniform_is_as_balanced_as_the_subscriptions_allow(
 
 
 def _reachable(result: dict[str, Assignment], wanted: dict[str, frozenset[UUID]]) -> dict[str, set[str]]:
-    """To whom one partition more could come from each member, by way of others."""
+    """Return, for each member, the members to which it could pass a partition, directly or through others."""
     gives = {
         giver: {taker for taker in result if any(each.topic_id in wanted[taker] for each in result[giver])}
         for giver in result

@@ -57,7 +57,7 @@ def test_no_response_exposes_uncommitted_state() -> None:
     harness.join("m1")
     harness.hold = True
     joined = harness.send(first_heartbeat("m2"))
-    # This one changes nothing by itself, but would tell of the other.
+    # The repeated join changes nothing, but its response would expose the first one.
     again = harness.send(first_heartbeat("m2"))
     assert not {joined, again} & harness.answers.keys()
     assert set(harness.group.committed.members) == {"m1"}
@@ -153,7 +153,7 @@ def test_settings_that_change_are_in_force_from_the_next_heartbeat_on() -> None:
 
 
 def test_a_member_is_not_removed_for_a_revocation_it_was_never_sent() -> None:
-    """Both the join of another and what it would have meant for this one were not kept."""
+    """Neither the join of m2 nor the resulting revocation from m1 was committed."""
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.hold = True

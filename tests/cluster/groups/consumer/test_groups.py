@@ -49,7 +49,7 @@ def test_a_partition_moves_only_after_its_owner_releases_it() -> None:
     harness.join("m1")
     assert assigned(harness.join("m2")) == NOTHING
     assert harness.phase == "Reconciling"
-    # m1 is told to keep one. As long as it names both, or says nothing, the other is its own.
+    # m1 is told to keep one partition. It owns the other as long as it reports both or omits the list.
     told = harness.beat("m1", 1, all_of(t=2))
     kept = assigned(told)
     assert kept is not None
@@ -58,14 +58,14 @@ def test_a_partition_moves_only_after_its_owner_releases_it() -> None:
     for said in (None, all_of(t=2)):
         harness.beat("m1", 2, said)
         assert assigned(harness.beat("m2", 2, NOTHING)) in (None, NOTHING)
-    # Now it has let go; the other gets it with its own next heartbeat.
+    # m1 releases the partition, and m2 gets it with its next heartbeat.
     assert harness.beat("m1", 2, kept).member_epoch == 2
     assert assigned(harness.beat("m2", 2, NOTHING)) == all_of(t=2) - kept
     assert harness.phase == "Stable"
 
 
 def test_a_release_counts_only_after_the_revocation_was_sent() -> None:
-    """m1 may still be working on the answer that gave it everything: that it names nothing yet is no release."""
+    """m1 may still be processing the response that assigned it everything, so its empty list is not a release."""
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -74,7 +74,7 @@ def test_a_release_counts_only_after_the_revocation_was_sent() -> None:
     assert kept is not None
     assert (told.member_epoch, len(kept)) == (2, 1)
     assert assigned(harness.beat("m2", 2, NOTHING)) in (None, NOTHING)
-    # Nor was it told when it comes with the epoch before.
+    # A heartbeat with the previous epoch shows that m1 has not received the revocation either.
     harness.beat("m1", 1, NOTHING)
     assert assigned(harness.beat("m2", 2, NOTHING)) in (None, NOTHING)
     harness.beat("m1", 2, kept)
@@ -110,7 +110,7 @@ def test_a_lost_response_is_resent_before_a_newer_assignment() -> None:
     assert (again.member_epoch, assigned(again)) == (2, kept)
     harness.settle("m1", "m2", "m3")
     with pytest.raises(FencedMemberEpochError):
-        # With an older epoch, and what is not its own any more.
+        # An older epoch, with partitions that m1 no longer owns.
         harness.beat("m1", 2, all_of(t=2))
 
 
@@ -123,7 +123,7 @@ def test_a_future_epoch_is_fenced(epoch: int) -> None:
 
 
 def test_rejoining_does_not_release_partitions() -> None:
-    """An old first heartbeat may come late: what the member was told to let go stays its own."""
+    """An old join heartbeat may arrive late, so the member still owns the partitions that it was told to release."""
     harness = Harness({"t": 2})
     harness.join("m1")
     harness.join("m2")
@@ -180,7 +180,7 @@ def test_a_member_that_revokes_too_late_is_removed() -> None:
 
 
 def test_partitions_are_revoked_one_by_one() -> None:
-    """A member may need minutes for one of them. The others do not wait for it, and it gets no more time."""
+    """Releasing one partition may take minutes. The others move meanwhile, and the timeout is not extended."""
     harness = Harness({"t": 4})
     harness.join("m1")
     harness.join("m2")
@@ -228,7 +228,7 @@ def test_a_static_member_that_left_for_a_while_gets_back_what_it_had() -> None:
 
 
 def test_a_static_member_returning_to_fewer_partitions_skips_revocation() -> None:
-    """Its new process has nothing yet, so the rest is free at once, and its first answer has a true epoch."""
+    """The new process owns nothing, so the other partitions are free at once. Its first response has a real epoch."""
     harness = Harness({"t": 4})
     harness.join("m1", instance_id="one")
     harness.beat("m1", -2, instance_id="one")
@@ -242,7 +242,7 @@ def test_a_static_member_returning_to_fewer_partitions_skips_revocation() -> Non
 
 
 def test_a_group_can_have_its_own_timeouts() -> None:
-    """`kafka-configs --entity-type groups`: they hold from the next heartbeat on."""
+    """`kafka-configs --entity-type groups`: the timeouts apply from the next heartbeat on."""
     harness = Harness(settings=GroupSettings(own_times={G: ConsumerTimes(50_000, 7_000)}))
     assert harness.join("m1").heartbeat_interval_ms == 7_000
     harness.later(SESSION_MS + 1)
@@ -324,7 +324,7 @@ def test_names_and_a_regular_expression_together() -> None:
 
 
 def test_regular_expressions_that_nobody_uses_any_more_are_not_remembered_forever() -> None:
-    """Topics may stay the same for months, and a member may come with another one in each heartbeat."""
+    """The topics may stay the same for months, while a member may send a new expression in each heartbeat."""
     harness = Harness({"orders": 1})
     epoch = harness.join("m1", subscribed_topic_regex="orders").member_epoch
     for number in range(2 * REGEXES_MAX):

@@ -15,7 +15,7 @@ SDK = replace(CALLER, own_times=ConsumerTimes(SESSION_MS, INTERVAL_MS), replaces
 
 
 def test_a_silent_member_is_out_after_its_own_session_also_when_the_coordinator_has_moved() -> None:
-    """The group's is 45 s, and the next coordinator knows no more than the log."""
+    """The group's session timeout is 45 s, and the next coordinator knows only what is in the log."""
     harness = Harness({"t": 2})
     assert harness.join("m1", caller=SDK).heartbeat_interval_ms == INTERVAL_MS
     harness.join("m2")
@@ -63,7 +63,7 @@ def test_heartbeats_come_at_least_three_times_a_session(
 
 
 def test_a_new_process_takes_the_place_of_a_static_member_that_has_not_left() -> None:
-    """The old one may have crashed: nobody would read its partitions until its session ends."""
+    """The old process may have crashed, and nobody would read its partitions until its session expires."""
     harness = Harness({"t": 2})
     old = harness.join("m1", instance_id="one", caller=SDK)
     harness.join("m2", instance_id="one", caller=SDK)

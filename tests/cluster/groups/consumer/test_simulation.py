@@ -19,7 +19,7 @@ QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * REQUEST_TIMEOUT_MS
 
 
 def simulate(seed: int, *, breaks: bool = False, prefix: str = "") -> Simulation:
-    """Two minutes of faults, then quiet."""
+    """Simulate two minutes of faults, then let the group settle."""
     simulation = Simulation(seed, same_topics=seed % 2 == 0, breaks=breaks, prefix=prefix)
     simulation.run(120_000)
     simulation.faults = simulation.harness.hold = False
@@ -44,7 +44,7 @@ def test_ownership_stays_exclusive_when_connections_break(chunk: int) -> None:
 
 @pytest.mark.parametrize("chunk", range(histories(2)))
 def test_hosted_members_read_all_partitions(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    # Nobody wakes them here, and nobody tells that their node is gone.
+    # This simulation neither wakes hosted members nor reports that their node is gone.
     for each in ("INTERVAL_MS", "STATIC_INTERVAL_MS"):
         monkeypatch.setattr(hosted, each, INTERVAL_MS)
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):

@@ -1,7 +1,7 @@
 """A realistic classic member, eager or cooperative, that runs in ticks.
 
-An eager one lets everything go before it joins. A cooperative one reads on, lets go what it is not given any more, and
-joins again when it has.
+An eager member releases all partitions before it joins. A cooperative member keeps reading, releases the partitions
+that it is no longer assigned, and then rejoins.
 """
 
 import random
@@ -30,9 +30,8 @@ TIMEOUT_MS = {"join": REBALANCE_MS + 1_000, "sync": 4_000, "heartbeat": 1_000}
 
 @dataclass
 class ClassicClient:
-    """has: what it reads; given: what the last sync gave. asks: the kind, ticket and end of a request under way.
-
-    shared_out: the topics that it has shared out as the leader; when they change it joins again.
+    """has: the partitions it reads. given: its last assignment. asks: the kind, ticket and deadline of the request in
+    flight. shared_out: the topics that it assigned as the leader; it rejoins when they change.
     """
 
     name: str
@@ -58,12 +57,12 @@ class ClassicClient:
         return ("cooperative-sticky",) if self.cooperative else ("range",)
 
     def start(self, now_ms: int) -> None:
-        """A new process."""
+        """Start a new process."""
         self.running, self.member_id, self.next_ms, self.asks = True, "", now_ms, None
         self._lose_all()
 
     def stop(self) -> None:
-        """Without a word."""
+        """Stop without leaving the group."""
         self.running = False
         self._lose_all()
 
@@ -72,7 +71,7 @@ class ClassicClient:
         self.generation, self.joined, self.free_at_ms = -1, False, None
 
     def step(self, harness: BridgeHarness, now_ms: int, lost: bool) -> None:
-        """One tick. lost: whether the network loses what it says or hears now."""
+        """Run one tick. lost: whether the network drops this tick's request or response."""
         if self.free_at_ms is not None:
             self._stop_reading(now_ms)
             return
@@ -96,7 +95,7 @@ class ClassicClient:
             return
         self.free_at_ms = None
         if self.joined:
-            # Cooperative, after a sync: what it was not given is gone; it says so by joining again.
+            # After a sync, a cooperative member releases its revoked partitions and reports that by rejoining.
             self.has, self.joined = self.given, False
         else:
             self.has = NOTHING
@@ -173,7 +172,7 @@ class ClassicClient:
 
     @staticmethod
     def _assign(harness: BridgeHarness, answer: Any) -> dict[str, Assignment]:
-        """A leader's share-out: what somebody else may still read is given to nobody yet."""
+        """Assign partitions as the leader. A partition that another member may still read stays unassigned for now."""
         wants = {each.member_id: read(ConsumerProtocolSubscription, each.metadata) for each in answer.members}
         owner: dict[AssignedPartition, str] = {}
         # The latest generation wins, but a member with an older claim may still read.

@@ -24,7 +24,7 @@ OLD_CLIENT = MemberClient("old", "/127.0.0.1", knows_member_id_required=False)
 
 
 class BridgeHarness(Harness):
-    """Requests are answered with a response or an error; None: the answer is still waited for."""
+    """Requests yield a response or an error, or None while the response is pending."""
 
     def _ask(self, decide: Callable[[PendingReply[Any]], GroupStep]) -> PendingReply[Any]:
         pending_reply = self.pending_reply()
@@ -51,7 +51,7 @@ class BridgeHarness(Harness):
         generation: int = -1,
         caller: MemberClient = OLD_CLIENT,
     ) -> PendingReply[Any]:
-        """JoinGroup. generation: since which the member has what it owns, as it says."""
+        """Send JoinGroup. generation: the generation in which the member claims to have received `owned`."""
         metadata = self.subscription(owned, topics, version, generation)
         request = JoinGroupRequest(
             group_id=G,
@@ -109,7 +109,7 @@ class BridgeHarness(Harness):
         return known(found.assigned_partitions, self.topics)
 
     def classic_sync(self, member: str, generation: int, **options: Any) -> Any:
-        """SyncGroup: partitions, or the error."""
+        """Send SyncGroup. Returns the assigned partitions or the error."""
         answer = self.answers.get(self.ask_sync(member, generation, **options))
         return answer if answer is None or isinstance(answer, OttlaError) else self.given(answer)
 
@@ -119,7 +119,7 @@ class BridgeHarness(Harness):
         return self._ask(lambda it: self.coordinator.groups.heartbeat(request, it, self.clock))
 
     def classic_heartbeat(self, member: str, generation: int, instance: str | None = None) -> str:
-        """Heartbeat: the name of the code."""
+        """Send Heartbeat. Returns the name of the error code."""
         answer = self.answers[self.ask_heartbeat(member, generation, instance)]
         return answer.code.name if isinstance(answer, OttlaError) else "NONE"
 
@@ -138,7 +138,7 @@ class BridgeHarness(Harness):
         return "NONE"
 
     def settled_classic(self, *assignments: Assignment, **options: Any) -> tuple[int, list[str]]:
-        """A stable classic group whose members have these shares: its generation and their ids."""
+        """Form a stable classic group with these assignments. Returns the generation and the member ids."""
         tickets = [self.ask_join(**options) for _ in assignments]
         leader = self.answers[tickets[0]].member_id
         if len(assignments) > 1:

@@ -1,5 +1,5 @@
-"""A group whose processes change their protocol by restarts, one by one and there and back, under the faults of
-`consumer_simulation`; besides, requests to join come late and twice, and the log refuses records.
+"""A group whose processes switch protocols in both directions through rolling restarts. In addition to the faults of
+`consumer/simulation.py`, join requests arrive late and twice, and the log rejects records.
 """
 
 from collections import Counter
@@ -16,7 +16,7 @@ from tests.cluster.groups.mixed.harness import BridgeHarness
 
 
 class BridgeWorld(BridgeHarness):
-    """`refuses`: whether the log takes no more at the moment. seen_joins: what was asked, for it to come once more."""
+    """A harness whose log rejects an append whenever `refuses` returns true."""
 
     refuses: Callable[[], bool] = staticmethod(lambda: False)
 
@@ -32,7 +32,7 @@ class BridgeWorld(BridgeHarness):
 
 
 class BridgeSimulation(Simulation):
-    """Each place has a process of one protocol or the other; `new_share` of those that start have the new one."""
+    """Each slot runs a process of either protocol. `new_share` is the fraction that starts with the new protocol."""
 
     def __init__(self, seed: int) -> None:
         super().__init__(seed, same_topics=seed % 2 == 0)
@@ -92,7 +92,7 @@ class BridgeSimulation(Simulation):
         return "empty" if group is None or not group.current.members else "new"
 
     def _repeat_joins(self) -> None:
-        """A join that took another way comes late: its answer reaches nobody."""
+        """Deliver delayed duplicates of join requests. No client receives their responses."""
         if not self.faults:
             self._late.clear()
         for at_ms, classic in [each for each in self._late if each[0] <= self.now_ms]:
@@ -156,7 +156,7 @@ class BridgeSimulation(Simulation):
                 assert other == classic.member_id, f"seed {self.seed}: {other} and {classic.member_id} both read {each}"
 
     def settled(self) -> bool:
-        """Whether every partition is read by exactly one who asked, as evenly as can be."""
+        """Return whether every subscribed partition has exactly one reader, and the load is balanced."""
         names = {name for each in self.classics for name in each.topics}
         everything = {
             AssignedPartition(topic, number)

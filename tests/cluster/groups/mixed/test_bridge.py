@@ -115,7 +115,7 @@ def test_a_waiting_member_must_rejoin_when_the_protocol_changes() -> None:
 
 
 def test_a_member_keeps_partitions_from_an_older_generation() -> None:
-    """It was told to join twice before it heard what it has now: it reads on what it names."""
+    """The member had to rejoin twice before it got a new assignment, so it still reads the partitions it reports."""
     harness = harness_of(4)
     options: dict[str, Any] = {"protocols": ("cooperative-sticky",)}
     harness.settled_classic(T4, **options)
@@ -174,7 +174,7 @@ def test_a_group_that_reads_an_unknown_topic_is_upgraded_later() -> None:
 
 
 def mixed(harness: BridgeHarness) -> tuple[str, int]:
-    """A new member and an eager classic one, settled: the classic one's id and generation."""
+    """Form a stable group of a KIP-848 member and an eager classic one. Returns the latter's id and generation."""
     _, (old,) = harness.settled_classic(all_of(t=2))
     harness.join("new")
     generation = harness.classic_join(old).generation_id

@@ -10,12 +10,12 @@ from tests.cluster.groups.mixed.simulation import BridgeSimulation
 from tests.soak import histories
 
 SEEDS_A_CHUNK = 10
-# A join whose answer was lost is waited for, then whoever is gone is noticed, and partitions move twice.
+# Time to wait for a member whose join response was lost, to notice dead members, and to move partitions twice.
 QUIET_MS = 3 * REBALANCE_MS + 5 * SESSION_MS
 
 
 def simulate(seed: int) -> BridgeSimulation:
-    """All classic, then more and more of the new protocol, then back; and quiet, whatever it is then."""
+    """Migrate from the classic protocol to the new one and back, then let a mixed group settle without faults."""
     simulation = BridgeSimulation(seed)
     for share in (0.0, 0.5, 1.0, 0.5, 0.0, 0.5):
         simulation.new_share = share

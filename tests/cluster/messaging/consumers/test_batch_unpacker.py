@@ -17,7 +17,7 @@ AT_ONCE, BATCHES_AT_ONCE = 5, 3
 
 
 def batches(sizes: list[int], compression: Compression = Compression.NONE) -> bytes:
-    """One after the other, from offset 0 on."""
+    """Return consecutive batches with these record counts, starting at offset 0."""
     found, offset = b"", 0
     for size in sizes:
         records = [(0, None, b"%d" % (offset + each), ()) for each in range(size)]
@@ -27,7 +27,7 @@ def batches(sizes: list[int], compression: Compression = Compression.NONE) -> by
 
 
 async def unpacked(data: bytes, offset: int) -> list[list[int]]:
-    """The offsets, as they come together."""
+    """Return the offsets of the records, grouped as the unpacker returns them."""
     taking, found = BatchUnpacker(data, offset, "t-0", RepeatedLines(get_logger("test"))), []
     while records := await taking.next():
         assert all(each.value == b"%d" % each.offset for each in records)

@@ -9,7 +9,7 @@ from ottla.lab.loop import simulate
 
 
 async def passing(join_limiter: JoinLimiter, seconds: float, done: list[float]) -> None:
-    """Somebody who takes so long."""
+    """Simulate a join that takes `seconds`."""
     async with join_limiter.turn():
         await asyncio.sleep(seconds)
     done.append(asyncio.get_running_loop().time())
@@ -37,7 +37,7 @@ def test_a_hanging_join_delays_others_only_briefly() -> None:
         for each in hanging:
             each.cancel()
         await asyncio.wait(hanging)
-        # Each place is given back once: there are no more than there were.
+        # Each slot is released only once, so the number of slots has not grown.
         began_s = loop.time()
         await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(2 * AT_ONCE)))
         return first_s, loop.time() - began_s

@@ -14,13 +14,13 @@ WANTED = GroupSubscription("g", ("t",), "", None, 60_000)
 
 
 def answer(epoch: int, *partitions: int) -> ConsumerGroupHeartbeatResponse:
-    """The member shall have these."""
+    """Return a heartbeat response that assigns these partitions."""
     topics = (ResponseTopicPartitions(topic_id=TOPIC, partitions=partitions),)
     return ConsumerGroupHeartbeatResponse(member_epoch=epoch, assignment=Assignment(topic_partitions=topics))
 
 
 def test_every_heartbeat_is_full_so_that_a_lost_response_is_resent() -> None:
-    """A coordinator leaves out of its answer what it has told before, unless it is asked for everything."""
+    """The coordinator omits an assignment that it has already sent, unless the heartbeat is a full one."""
     member = MemberProtocol("m", WANTED)
     member.answered(member.request(), answer(3, 0))
     asked = member.request()

@@ -17,13 +17,13 @@ from ottla.lab.loop import simulate
 
 
 class OutOfRangeError(OttlaError):
-    """Nothing lies at an offset."""
+    """An offset is outside the log."""
 
     code = ErrorCode.OFFSET_OUT_OF_RANGE
 
 
 class Leaders:
-    """A partition without records."""
+    """A fake leader that reports an offset range, but returns no records."""
 
     def __init__(self, start: int, end: int) -> None:
         self.asked: list[int] = []
@@ -39,7 +39,7 @@ class Leaders:
 
 
 def tail(leaders: Leaders, start: int) -> NodeLogReader:
-    """Of a partition that this node has no replica of."""
+    """Return a reader for a partition of which this node has no replica."""
     image = SimpleNamespace(partition=lambda *_: None)
     node: Any = SimpleNamespace(leaders=leaders, admin=SimpleNamespace(image=image), lines=None)
     return NodeLogReader(node, "t", 0, start)
@@ -53,13 +53,13 @@ def test_deleted_records_are_skipped() -> None:
 
 
 def test_reading_a_truncated_log_raises_an_error() -> None:
-    """Its offsets have other records now, while those before may still be out."""
+    """The offsets will hold other records, while the old records may still be in flight."""
     with pytest.raises(LogTruncatedError, match="ends at 3, and 7 was next"):
         simulate(tail(Leaders(0, 3), 7).read())
 
 
 class Replica:
-    """This node's. It has what the test appends."""
+    """A fake local replica, to which the test appends."""
 
     def __init__(self) -> None:
         self.on_commit: Callbacks[()] = Callbacks()
@@ -67,14 +67,14 @@ class Replica:
         self.reads = 0
 
     def append(self, *, told: bool) -> None:
-        """A record. told: whether anybody hears of it."""
+        """Append a record. told: whether the commit callbacks run."""
         self.high_watermark += 1
         if told:
             self.on_commit.run()
 
 
 class Node:
-    """Has a replica, which is in sync at first."""
+    """A node with one replica, which is initially in sync."""
 
     def __init__(self) -> None:
         self.replica = Replica()
@@ -97,7 +97,7 @@ class Node:
 
 
 def ends_after_s(change: Callable[[Node], None], error: type[Exception]) -> float:
-    """How long after a change, which came after a minute without any, a tail has noticed."""
+    """Make a change after an idle minute, and return how long the reader takes to notice it."""
 
     async def run() -> float:
         node: Any = Node()

@@ -14,7 +14,7 @@ READ = 100_000
 
 @pytest.mark.parametrize("partitions", [1, 50, 5000])
 def test_all_partitions_together_take_little_more_than_the_budget(partitions: int) -> None:
-    """Though more and more come, and no consumer acknowledges anything."""
+    """This holds although partitions keep being added and no consumer acknowledges anything."""
     room = RecordMemory(BUDGET)
     rng = random.Random(partitions)
     held: list[int] = []
@@ -28,7 +28,7 @@ def test_all_partitions_together_take_little_more_than_the_budget(partitions: in
                 room.change(READ)
         assert room.used <= (2 + math.log(len(held))) * BUDGET + READ * len(held)
     assert all(each <= PARTITION_BYTES + READ for each in held)
-    # Each has its share, though others were there before.
+    # A new partition gets its share, although the others have used up the budget.
     room.change(BUDGET)
     assert room.admits(0)
 

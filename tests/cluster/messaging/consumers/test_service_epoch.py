@@ -19,7 +19,7 @@ PAUSE_S = 0.1
 
 
 class Admin:
-    """Catches up with the controller when it may."""
+    """Catches up with the controller once `may` is set."""
 
     def __init__(self) -> None:
         self.may = asyncio.Event()
@@ -31,7 +31,7 @@ class Admin:
 
 
 class Groups:
-    """A coordinator that is asked, and answers when it may."""
+    """A coordinator that records heartbeats, and answers them once `may` is set."""
 
     def __init__(self) -> None:
         self.seen: list[int] = []
@@ -44,7 +44,7 @@ class Groups:
 
 
 class Owner:
-    """Counts how often it may go on."""
+    """Counts how often the membership is confirmed."""
 
     def __init__(self) -> None:
         self.times = 0
@@ -55,14 +55,14 @@ class Owner:
 
 @asynccontextmanager
 async def running(service_epoch: ServiceEpoch) -> AsyncIterator[None]:
-    """With each lease."""
+    """Run the task that begins a service epoch with each lease."""
     task = asyncio.create_task(service_epoch.run_epochs())
     yield
     task.cancel()
 
 
 def on_node(test: Callable[[Any, ServiceEpoch], Any]) -> None:
-    """Run it beside a tenure."""
+    """Run `test` with a running ServiceEpoch."""
 
     async def run() -> None:
         admin: Any = Admin()

@@ -26,7 +26,7 @@ def test_a_time_or_a_delay_sets_the_due_time() -> None:
 
 
 def test_a_record_is_never_due_early() -> None:
-    """Not by a part of a millisecond either."""
+    """Not even by a fraction of a millisecond."""
     assert due(deliver_at=at(NOW_MS + 7, nanos=1)) == (NOW_MS + 8, None)
 
 

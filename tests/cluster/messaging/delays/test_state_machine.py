@@ -18,7 +18,7 @@ MOST = 100
 
 
 class Alarm:
-    """Counts how often it went."""
+    """Counts how often the alarm was set."""
 
     def __init__(self) -> None:
         self.rung = 0
@@ -28,7 +28,7 @@ class Alarm:
 
 
 class Log:
-    """A machine and the log that it is kept in, as a shard does it."""
+    """A state machine and its log, connected as in a shard."""
 
     def __init__(self) -> None:
         self.records: list[DelayRecord] = []

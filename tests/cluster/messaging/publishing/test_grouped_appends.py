@@ -32,7 +32,7 @@ def test_requests_that_come_during_a_commit_share_the_next_one() -> None:
 
 
 def test_a_stalled_commit_delays_others_only_briefly() -> None:
-    """A partition that misses a replica, or a caller that has left while it waited."""
+    """A commit stalls if the partition lacks a replica. A caller may also disconnect while it waits."""
 
     async def run() -> None:
         loop = asyncio.get_running_loop()

@@ -36,13 +36,13 @@ def leading() -> Partition:
 
 
 def sent(*names: str) -> PublishBatches:
-    """A request for each name, which is its only record, too."""
+    """Return one request for each name, with that name as its only record."""
     batches = [batch(each.encode(), producer_id=id_of(each), base_sequence=0) for each in names]
     return PublishBatches(ANYBODY, "t", 0, 100, batches)
 
 
 def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
-    """The leadership came back between two requests: the second would lie before the first forever."""
+    """Leadership returns between two requests. Appending the second would put it before the first forever."""
     partition, refusals = leading(), [NotLeaderOrFollowerError("not yet")]
 
     def find(_topic: str, _index: int) -> Partition:
@@ -78,7 +78,7 @@ def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
 
 
 def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
-    """Appended is not kept: who is told an offset too early may lose the record with the leader."""
+    """An appended record is not committed yet: it can be lost with the leader after its offset was returned."""
 
     async def run() -> None:
         partition = leading()
@@ -104,10 +104,10 @@ def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
 
 
 def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent() -> None:
-    """By whichever node has received them, unless the limit was raised a moment ago."""
+    """The receiving node refuses them, but first checks whether the limit was just raised."""
 
     class Admin:
-        """Knows of the change when it has asked the controller."""
+        """Learns of the raised limit when it catches up with the controller."""
 
         image = MetadataImage()
         asked = 0

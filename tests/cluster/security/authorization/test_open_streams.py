@@ -1,4 +1,4 @@
-"""A right that ends also ends what is open, and the SDK raises the denial instead of asking again."""
+"""Revoking a right also ends the open streams that need it, and the SDK raises the denial instead of retrying."""
 
 import asyncio
 from typing import Any

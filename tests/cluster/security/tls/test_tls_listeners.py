@@ -93,7 +93,7 @@ async def frame_from(reader: asyncio.StreamReader) -> bytes:
 
 
 async def principal(port: int, context: ssl.SSLContext) -> str:
-    """Return who the listener takes the client for, or why it refuses it."""
+    """Return the principal that the listener assigns to the client, or the reason why it refuses the client."""
     try:
         async with connection(port, context) as (reader, writer):
             writer.write(framed(b"?"))

@@ -1,4 +1,4 @@
-"""aiokafka at any cluster: `python -m tests.compat.clients.python.aio BOOTSTRAP`."""
+"""Tests aiokafka against any cluster: `python -m tests.compat.clients.python.aio BOOTSTRAP`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -27,7 +27,7 @@ from tests.compat.clients.python.checks import (
 
 
 class Program:
-    """One thing a method."""
+    """The checks, one per method."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
@@ -180,7 +180,7 @@ class Program:
             await admin.alter_configs([wanted])
             resource = ConfigResource(ConfigResourceType.TOPIC, topic)
             values: dict[str, str] = {}
-            # Any broker may be asked, and hear of the change a moment later.
+            # The request may go to any broker, which may learn of the change a moment later.
             async with asyncio.timeout(LIMIT_S):
                 while values.get("retention.ms") != "3600000":
                     found = (await admin.describe_configs([resource]))[0].resources[0]
@@ -221,7 +221,7 @@ class Program:
                     await asyncio.sleep(0.02)
 
     async def unknown_topic(self) -> None:
-        """A producer makes it. Whatever aiokafka asks about is made; a name that cannot be is refused."""
+        """Producing creates a topic. So does describing it with aiokafka, so this check uses an invalid name."""
         await self.send(f"{self.run}-made", records(1))
         async with self.admin() as admin:
             found = await admin.describe_topics([f"{self.run} unknown"])

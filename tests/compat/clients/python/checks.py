@@ -28,7 +28,7 @@ PARTITIONS = 4
 LIMIT_S = 150.0
 BIG = 900_000
 TOO_BIG = 1_200_000
-# A moment long ago, so that a timestamp that was made on the way is noticed; a second between records.
+# Long ago, so that a timestamp that the client or broker has replaced stands out. Records are a second apart.
 FIRST_MS = 1_600_000_000_000
 STEP_MS = 1_000
 
@@ -43,7 +43,7 @@ class Sent(NamedTuple):
 
 
 def records(count: int = 200) -> list[Sent]:
-    """Different ones, in order."""
+    """Return distinct records, in order."""
     return [
         Sent(
             None if number % 3 == 0 else b"key-%d" % number,
@@ -56,13 +56,13 @@ def records(count: int = 200) -> list[Sent]:
 
 
 def same(found: object, expected: object, what: str = "") -> None:
-    """Raises AssertionError that shows both, cut short."""
+    """Raise AssertionError with both values, truncated, if they differ."""
     if found != expected:
         raise AssertionError(f"{what}: found {found!s:.300}, expected {expected!s:.300}")
 
 
 def until(deadline_s: float, what: str) -> None:
-    """Raises AssertionError when it is past; for loops that poll."""
+    """Raise AssertionError if the deadline has passed. For polling loops."""
     if time.monotonic() > deadline_s:
         raise AssertionError(f"not in time: {what}")
 
@@ -73,15 +73,15 @@ def unique(client: str) -> str:
 
 
 def ask_to_kill_the_leader(topic: str) -> None:
-    """Tell who runs this; it kills the leader of partition 0 and answers with a line."""
+    """Ask the parent process to kill the leader of partition 0, and wait for its confirmation."""
     print(f"KILL {topic}", flush=True)
     assert sys.stdin.readline().strip() == "killed"
 
 
 def run(program: Callable[[str], Any]) -> None:
-    """`python -m ... BOOTSTRAP [failover]`: a line a thing, exit code 1 when one failed.
+    """`python -m ... BOOTSTRAP [failover]`: print one line per check, and exit with 1 if any failed.
 
-    `program` has a method for each thing, plain or a coroutine function, and `codec(codec)`; or things() of its own.
+    `program` has a sync or async method for each check, and `codec(codec)`. Or it lists its own checks in `things()`.
     """
     made = program(sys.argv[1])
     if sys.argv[2:] == ["failover"]:

@@ -1,4 +1,4 @@
-"""confluent-kafka, which is librdkafka, at any cluster: `python -m tests.compat.clients.python.confluent BOOTSTRAP`."""
+"""Tests confluent-kafka (librdkafka) against any cluster: `python -m ...python.confluent BOOTSTRAP`."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -34,7 +34,7 @@ from tests.compat.clients.python.checks import (
 
 
 class Program:
-    """One thing a method."""
+    """The checks, one per method."""
 
     NAME = "confluent"
 
@@ -193,7 +193,7 @@ class Program:
         entry = ConfigEntry("retention.ms", "3600000", incremental_operation=AlterConfigOpType.SET)
         resource = ConfigResource(ResourceType.TOPIC, topic, incremental_configs=[entry])
         self.admin.incremental_alter_configs([resource])[resource].result(LIMIT_S)
-        # Any broker may be asked, and hear of topic and change a moment later.
+        # The request may go to any broker, which may learn of the topic and the change a moment later.
         deadline_s = time.monotonic() + LIMIT_S
         while self.config(resource, "retention.ms") != "3600000":
             until(deadline_s, "the change is seen")
@@ -247,7 +247,7 @@ class Program:
             until(deadline_s, "the topic is gone")
 
     def unknown_topic(self) -> None:
-        """A producer makes it; a consumer does not."""
+        """A producer creates an unknown topic; a consumer does not."""
         self.send(f"{self.run}-made", records(1))
         consumer = self.consumer(f"{self.run}-unknown", **{"allow.auto.create.topics": False})
         try:
@@ -294,12 +294,12 @@ class Program:
 
 
 def headers(message: Any) -> list[tuple[str, bytes]]:
-    """In order."""
+    """Return a message's headers in order."""
     return list(message.headers() or [])
 
 
 def discard(_value: object) -> None:
-    """For a lambda."""
+    """Ignore a value, so that a lambda returns None."""
 
 
 if __name__ == "__main__":

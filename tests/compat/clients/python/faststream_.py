@@ -1,4 +1,4 @@
-"""FastStream on aiokafka at any cluster: `python -m tests.compat.clients.python.faststream_ BOOTSTRAP`."""
+"""Tests FastStream on aiokafka against any cluster: `python -m tests.compat.clients.python.faststream_ BOOTSTRAP`."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -21,7 +21,7 @@ from tests.compat.clients.python.checks import (
 
 
 class Program:
-    """One thing a method."""
+    """The checks, one per method."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap.split(",")
@@ -57,7 +57,7 @@ class Program:
 
     @asynccontextmanager
     async def broker(self, idempotent: bool = False) -> AsyncIterator[KafkaBroker]:
-        """Started once its subscribers are told."""
+        """Yield a broker. The caller starts it after registering its subscribers."""
         made = KafkaBroker(self.bootstrap, logger=None, acks="all", enable_idempotence=idempotent)
         try:
             yield made
@@ -159,7 +159,7 @@ class Program:
         topic = await self.topic("failover")
         found: list[bytes] = []
         async with self.broker(idempotent=True) as broker:
-            # The body as it came: FastStream takes a number for JSON.
+            # Take the raw body, because FastStream would decode a number as JSON.
             @broker.subscriber(topic, auto_offset_reset="earliest")
             async def keep(message: KafkaMessage) -> None:
                 found.append(message.body)
@@ -174,7 +174,7 @@ class Program:
 
 
 async def until(done: Callable[[], bool]) -> None:
-    """Handlers tell nothing."""
+    """Poll a condition, because the handlers set no event."""
     async with asyncio.timeout(LIMIT_S):
         while not done():  # noqa: ASYNC110
             await asyncio.sleep(0.02)

@@ -1,4 +1,4 @@
-"""kafka-python at any cluster: `python -m tests.compat.clients.python.kafka_python BOOTSTRAP`."""
+"""Tests kafka-python against any cluster: `python -m tests.compat.clients.python.kafka_python BOOTSTRAP`."""
 
 import threading
 import time
@@ -27,7 +27,7 @@ from tests.compat.clients.python.checks import (
 
 
 class Program:
-    """One thing a method."""
+    """The checks, one per method."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap.split(",")
@@ -65,8 +65,8 @@ class Program:
 
     @staticmethod
     def subscribe(consumer: KafkaConsumer, topic: str) -> None:
-        """kafka-python 3.0.12 overlooks for five minutes what is subscribed while its first Metadata request is under
-        way, and a leader that joins before it knows the topic gives nobody anything: it is asked first.
+        """Fetch the topic's metadata first. For five minutes, kafka-python 3.0.12 ignores a subscription made during
+        its first Metadata request, and a group leader that does not know the topic yet assigns no partitions.
         """
         assert consumer.partitions_for_topic(topic)
         consumer.subscribe([topic])
@@ -181,7 +181,7 @@ class Program:
     def configs(self) -> None:
         topic = self.topic("configs")
         change = ConfigResource("TOPIC", topic, {"retention.ms": "3600000"})
-        # Any broker may be asked, and hear of topic and change a moment later: names are not looked up before.
+        # Any broker may get the request, and may not know the topic yet. So the client must not validate the names.
         self.admin.alter_configs([change], raise_on_unknown=False)
         wanted = [ConfigResource("TOPIC", topic), ConfigResource("BROKER", "1")]
 
@@ -228,7 +228,7 @@ class Program:
         wait("the topic is gone", lambda: topic not in self.admin.list_topics())
 
     def unknown_topic(self) -> None:
-        """A producer makes it; an admin client asks only."""
+        """A producer creates an unknown topic; an admin client does not."""
         self.send(f"{self.run}-made", records(1))
         found = self.admin.describe_topics([f"{self.run}-unknown"])
         same([each["error_code"] for each in found], [3])

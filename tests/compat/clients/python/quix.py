@@ -1,4 +1,4 @@
-"""Quix Streams on librdkafka at any cluster, in an environment of its own: `python -m ...python.quix BOOTSTRAP`."""
+"""Tests Quix Streams against any cluster, in its own environment: `python -m ...python.quix BOOTSTRAP`."""
 
 import tempfile
 from collections.abc import Callable
@@ -16,7 +16,7 @@ COUNT = 500
 
 
 class Program:
-    """One thing a method. Exactly-once is left out: it needs transactions."""
+    """The checks, one per method. Exactly-once is left out: it needs transactions."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
@@ -62,7 +62,7 @@ class Program:
 
     def state(self) -> None:
         def counted(name: str, numbers: range) -> list[int]:
-            """A folder that knows nothing: counts come from the changelog topic."""
+            """Run with an empty state directory, so that earlier counts must come from the changelog topic."""
             with tempfile.TemporaryDirectory() as folder:
                 app = self.application("state", str(Path(folder)))
                 source = self.topic(app, name)

@@ -74,7 +74,7 @@ def test_cron_expressions_have_a_time_zone() -> None:
 @pytest.mark.parametrize(
     ("last", "due"),
     [
-        # 02:30 does not exist on this day, and exists twice on the other.
+        # 02:30 does not exist on 29 March, and occurs twice on 25 October.
         ("2026-03-28T02:30:00+01:00", "2026-03-29T03:00:00+02:00"),
         ("2026-03-29T03:00:00+02:00", "2026-03-30T02:30:00+02:00"),
         ("2026-10-24T02:30:00+02:00", "2026-10-25T02:30:00+02:00"),
@@ -177,7 +177,7 @@ def nothing() -> None:
 
 
 async def with_payload(order: str) -> None:
-    """Have a parameter that no run has a value for."""
+    """Declare a parameter that a scheduled run cannot supply."""
 
 
 def test_invalid_schedules_are_refused_where_they_are_written() -> None:

@@ -43,7 +43,7 @@ class Group:
         """Workers that may not have been able to commit a run."""
 
     async def start(self, interval: str | int = INTERVAL_S, clock: LoopClock | None = None) -> tuple[Process, App]:
-        """Start a worker. interval: as the program says now."""
+        """Start a worker. interval: the schedule's interval in this worker's version of the program."""
         process, app = Process(self.harness), App("billing", drain_timeout="1h")
         process.clock = clock or process.clock
 
@@ -59,7 +59,7 @@ class Group:
         return process, app
 
     async def stop(self) -> None:
-        """Stop all workers that are alive, and remove what is left of the others."""
+        """Stop all live workers, and cancel the remaining tasks of the dead ones."""
         for process, app in self.workers:
             if not process.dead:
                 await app.stop()

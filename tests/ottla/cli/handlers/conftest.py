@@ -40,7 +40,7 @@ class Service:
         self._processes: list[subprocess.Popen[bytes]] = []
 
     def run(self, *words: str) -> subprocess.Popen[bytes]:
-        """Begin to serve."""
+        """Start `ottla run` with these arguments."""
         with (self.folder / "said").open("wb") as said:
             process = subprocess.Popen(
                 [sys.executable, "-m", "ottla", "run", *words], cwd=self.folder, env=self._environment, stderr=said
@@ -49,24 +49,24 @@ class Service:
         return process
 
     def text(self, name: str) -> str:
-        """A file's; nothing of one that is not there."""
+        """Return a file's text, or "" if the file does not exist."""
         file = self.folder / name
         return file.read_text(encoding="utf-8") if file.exists() else ""
 
     def until(self, condition: Callable[[], bool]) -> None:
-        """Wait for it."""
+        """Wait until the condition holds."""
         ends_s = time.perf_counter() + LIMIT_S
         while not condition():
             assert time.perf_counter() < ends_s, self.text("said")
             time.sleep(0.02)
 
     def stop(self, process: subprocess.Popen[bytes]) -> int:
-        """Its exit code after SIGTERM."""
+        """Send SIGTERM to the process and return its exit code."""
         process.send_signal(signal.SIGTERM)
         return process.wait(LIMIT_S)
 
     def close(self) -> None:
-        """End what a test has left."""
+        """Kill any processes that the test has left running."""
         for each in self._processes:
             each.kill()
             each.wait(LIMIT_S)
@@ -74,7 +74,7 @@ class Service:
 
 @pytest.fixture
 def service(tmp_path: Path, ottla_cluster: Cluster) -> Iterator[Service]:
-    """In a folder of its own; apps that name no bootstrap find the cluster."""
+    """A service in its own folder. Apps without a bootstrap address connect to the test's cluster."""
     made = Service(tmp_path, {"OTTLA_BOOTSTRAP": ottla_cluster.grpc})
     try:
         yield made

@@ -24,7 +24,7 @@ class Order(msgspec.Struct):
 
 
 class Billing:
-    """An app that gives up orders without an amount, and what it has handled."""
+    """An app that sends orders without an amount to the dead letters, and records the amounts that it has handled."""
 
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
@@ -34,13 +34,13 @@ class Billing:
         self.app.listen(self.topic, retry=Retry(non_retryable=LookupError, outage_timeout="0s"))(self.charge)
 
     def charge(self, order: Order) -> None:
-        """Raises LookupError."""
+        """Raises LookupError if the amount is not positive."""
         if order.amount <= 0:
             raise LookupError(f"no amount [{order.amount}]")
         self.handled.append(order.amount)
 
     def serve(self, orders: int, dead_letters: int) -> None:
-        """Until so many orders are handled, and so many letters are there in all."""
+        """Run the app until the totals of handled orders and of dead letters reach these numbers."""
         topic = f"{self.group}.dead-letters"
 
         async def work() -> None:
@@ -53,18 +53,18 @@ class Billing:
 
 @pytest.fixture
 def billing(ottla_cluster: Cluster) -> Billing:
-    """With three dead letters: two of ann, one of ben that is no order at all."""
+    """An app with three dead letters: two for ann, and one for ben that is not a valid order."""
     made = Billing(ottla_cluster)
     ottla_cluster.send(made.topic, [("ann", {"amount": amount}) for amount in (0, -1, 5)])
     made.serve(1, 2)
-    # Other keys do not wait: sent at once it might be the first.
+    # Keys do not wait for each other: if sent with ann's records, ben's could become the first dead letter.
     ottla_cluster.send(made.topic, [("ben", b"\xff\x00")])
     made.serve(1, 3)
     return made
 
 
 def numbers(ottla: Ottla, line: str) -> list[int]:
-    """Of the letters that a command lists."""
+    """Return the numbers of the dead letters that `dead-letters list` shows."""
     return [each["number"] for each in ottla(f"dead-letters list {line} --json").facts]
 
 
@@ -124,7 +124,7 @@ def test_dead_letters_are_redriven_until_the_program_stops(ottla_cluster: Cluste
         env={**os.environ, "OTTLA_BOOTSTRAP": ottla_cluster.grpc},
     )
     try:
-        # Each comes back and is given up again, with a number of its own, between two decisions about it.
+        # Each dead letter is redriven, fails again and gets a new number, between two decisions about it.
         billing.serve(1, 12)
     finally:
         redriving.terminate()

@@ -19,7 +19,7 @@ number = 3
 
 @pytest.fixture
 def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """The current one, with modules."""
+    """The current directory, with modules that define one app, two apps and none."""
     (tmp_path / "one_app.py").write_text("import ottla\napp = ottla.App('only')\n")
     (tmp_path / "two_apps.py").write_text(TWO)
     (tmp_path / "no_app.py").write_text("")

@@ -44,7 +44,7 @@ def handle(value: str) -> None:
 
 @pytest.fixture
 def topic(service: Service, ottla_cluster: Cluster) -> str:
-    """That the service's app listens to."""
+    """The topic that the service's app listens to."""
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
     source = APP.replace("GROUP", group).replace("TOPIC", topic)
     (service.folder / "worker.py").write_text(source)
@@ -111,7 +111,7 @@ def test_health_and_metrics_are_those_of_all_processes(service: Service, ottla_c
     service.until(lambda: page(service, "readyz")[0] == 503)
     assert page(service, "livez")[0] == 200
     service.until(lambda: page(service, "readyz")[0] == 200)
-    # Without a commit since, records are handled again.
+    # Records that the killed processes had not committed are handled again.
     service.until(lambda: handled(service) == len(service.text("handled").splitlines()))
     assert service.stop(process) == 0
 

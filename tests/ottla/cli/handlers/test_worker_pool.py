@@ -38,7 +38,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def starts(folder: Path, source: str, wanted: int) -> int:
-    """Run a pool until it has started so many processes or has ended. Returns how many it has started."""
+    """Run a pool until it has started `wanted` processes or has ended. Returns how many it has started."""
     (folder / "service.py").write_text(APP + source)
 
     def count() -> int:
