@@ -142,7 +142,10 @@ def frames(data: bytes) -> None:
         except WireError:
             break
         assert assembler.held_bytes <= FRAME_BYTES
-    assert data[1:].startswith(got), "a frame is not what came"
+    else:
+        rest = data[1 + len(got) :]
+        assert len(rest) < 4 + int.from_bytes(rest[:4]), "a complete frame was not returned"
+    assert data[1:].startswith(got), "a frame differs from the received bytes"
 
 
 def group_record(data: bytes) -> None:

@@ -89,11 +89,14 @@ def test_old_records_are_deleted_and_the_topic_stays(ottla: Ottla) -> None:
 
 
 def test_records_that_arrive_during_a_deletion_are_kept() -> None:
-    """All records are old enough to delete, so the cut is at the end offset: later records are kept."""
+    """All seven records are old enough to delete. A new one arrives just after the query by time has found none."""
 
     class Admin:
+        end_offset = 7
+
         async def offsets(self, queries: dict[Place, Any]) -> dict[Place, OffsetAndTime]:
-            answer = {OffsetSpec.LATEST: 7, 1000: -1}
+            answer = {OffsetSpec.LATEST: self.end_offset, 1000: -1}
+            self.end_offset += 1000 in queries.values()
             return {where: OffsetAndTime(answer[what], -1) for where, what in queries.items()}
 
     assert asyncio.run(trimming._first_offsets_to_keep(cast("Any", Admin()), "t", [0, 1], 1000)) == {0: 7, 1: 7}

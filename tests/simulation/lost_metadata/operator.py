@@ -108,9 +108,6 @@ class LostMetadata:
             node.start()
             await until(lambda: serves(node) or not node.alive, LIMIT_S, "the node's way back")  # noqa: B023
             if not node.alive:
-                import traceback
-
-                traceback.print_exception(node.outcome())
                 assert "was recovered without this node" in node.take_outcome()
                 node.start()
                 await until(lambda: serves(node), LIMIT_S, "the node's way back")  # noqa: B023

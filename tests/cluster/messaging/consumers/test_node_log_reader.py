@@ -38,7 +38,7 @@ class Leaders:
         raise OutOfRangeError
 
 
-def tail(leaders: Leaders, start: int) -> NodeLogReader:
+def remote_reader(leaders: Leaders, start: int) -> NodeLogReader:
     """Return a reader for a partition of which this node has no replica."""
     image = SimpleNamespace(partition=lambda *_: None)
     node: Any = SimpleNamespace(leaders=leaders, admin=SimpleNamespace(image=image), lines=None)
@@ -48,14 +48,14 @@ def tail(leaders: Leaders, start: int) -> NodeLogReader:
 def test_deleted_records_are_skipped() -> None:
     leaders = Leaders(5, 9)
     with pytest.raises(InterruptedError):
-        simulate(tail(leaders, 2).read())
+        simulate(remote_reader(leaders, 2).read())
     assert leaders.asked == [2, 5]
 
 
 def test_reading_a_truncated_log_raises_an_error() -> None:
     """The offsets will hold other records, while the old records may still be in flight."""
     with pytest.raises(LogTruncatedError, match="ends at 3, and 7 was next"):
-        simulate(tail(Leaders(0, 3), 7).read())
+        simulate(remote_reader(Leaders(0, 3), 7).read())
 
 
 class Replica:
@@ -104,7 +104,7 @@ def ends_after_s(change: Callable[[Node], None], error: type[Exception]) -> floa
         loop = asyncio.get_running_loop()
         reading = asyncio.ensure_future(NodeLogReader(node, "t", 0, 0).read())
         await asyncio.sleep(60)
-        assert node.replica.reads == 1, "a tail that has read everything sleeps"
+        assert node.replica.reads == 1, "a reader that has read everything does not poll"
         changed_s = loop.time()
         change(node)
         with pytest.raises(error):

@@ -53,6 +53,7 @@ def test_a_stalled_commit_delays_others_only_briefly() -> None:
             began_s = loop.time()
             assert await waits() - began_s <= LONGEST_S
             first.cancel()
-        assert await waits() == loop.time()
+        began_s = loop.time()
+        assert await waits() == began_s
 
     simulate(run())
