@@ -1,4 +1,4 @@
-# promtool test rules: each alert fires on what it is for, and is silent on a cluster that is well.
+# promtool test rules: each alert fires on the condition it is meant for, and none fires on a healthy cluster.
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 

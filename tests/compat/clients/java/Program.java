@@ -1,5 +1,5 @@
-// Kafka's Java client at any cluster: `java -cp 'lib/*' Program.java BOOTSTRAP [failover]`. The list of things and the
-// records are those of tests/compat/clients/python/checks.py.
+// Runs the client checks with Kafka's Java client against any cluster. The checks and the records are the same as in
+// tests/compat/clients/python/checks.py. Usage: `java -cp 'lib/*' Program.java BOOTSTRAP [failover]`.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -106,7 +106,7 @@ public class Program {
         return future.get(LIMIT_S, TimeUnit.SECONDS);
     }
 
-    // A record as text, with everything of it that must come back.
+    // Formats a record as text, with every field that must survive the round trip.
     static String text(byte[] key, byte[] value, Iterable<Header> headers, long timestamp) {
         var all = new StringBuilder();
         for (var header : headers) {
@@ -321,7 +321,7 @@ public class Program {
         var topic = new ConfigResource(ConfigResource.Type.TOPIC, topic("configs", 1));
         var change = new AlterConfigOp(new ConfigEntry("retention.ms", "3600000"), AlterConfigOp.OpType.SET);
         get(admin.incrementalAlterConfigs(Map.of(topic, List.of(change))).all());
-        // Any broker may be asked, and hear of topic and change a moment later.
+        // The request may go to any broker, which may learn of the topic and the change a moment later.
         waitFor("the change is seen", () -> config(topic, "retention.ms").equals("3600000"));
         same("cleanup.policy", config(topic, "cleanup.policy"), "delete");
         var broker = new ConfigResource(ConfigResource.Type.BROKER, "1");
@@ -376,7 +376,7 @@ public class Program {
         waitFor("the topic is gone", () -> !get(admin.listTopics().names()).contains(topic));
     }
 
-    // A producer makes it; an admin client asks only.
+    // A producer auto-creates a missing topic; an admin client that describes one does not.
     void unknownTopic() throws Exception {
         send(records(run + "-made", 1, 1), Map.of());
         try {

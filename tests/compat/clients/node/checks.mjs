@@ -1,5 +1,5 @@
-// What the programs of this folder share: the list of things, and the records that they send and expect back. It is
-// tests/compat/clients/python/checks.py in JavaScript.
+// Shared code for the Node client programs: the list of checks, and the records that they send and expect back. It is
+// the JavaScript version of tests/compat/clients/python/checks.py.
 import assert from "node:assert/strict";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -28,7 +28,7 @@ const THINGS = {
   "record too large": "tooBig",
 };
 
-// Different ones, in order; some without a key, with an empty header and one that is there twice.
+// Returns distinct records, numbered in order. Some have no key; all have an empty header and a repeated header.
 export function records(count = 200) {
   return Array.from({ length: count }, (_, number) => ({
     key: number % 3 ? Buffer.from(`key-${number}`) : null,
@@ -38,12 +38,12 @@ export function records(count = 200) {
   }));
 }
 
-// What is compared of a record that was read.
+// Returns the fields of a consumed record that the checks compare.
 export function seen({ key, value, headers, timestamp }) {
   return { key, value, headers: { ...headers }, timestamp };
 }
 
-// For what nothing tells.
+// Polls `done` until it returns true, and fails after LIMIT_MS.
 export async function until(what, done) {
   const deadline = Date.now() + LIMIT_MS;
   while (!(await done())) {
@@ -56,7 +56,7 @@ export function unique(client) {
   return `${client}-${Date.now()}${process.pid}`;
 }
 
-// Tell who runs this; it kills the leader of partition 0 and answers with a line.
+// Asks the test runner to kill the leader of partition 0, and waits for its reply on stdin.
 export async function askToKillTheLeader(topic) {
   const lines = createInterface({ input: process.stdin });
   const answer = new Promise((resolve) => lines.once("line", resolve));
@@ -65,7 +65,7 @@ export async function askToKillTheLeader(topic) {
   lines.close();
 }
 
-// `node program BOOTSTRAP [failover]`: a line a thing, exit code 1 when one failed.
+// Implements `node program BOOTSTRAP [failover]`. Prints one line per check and exits with 1 if any check failed.
 export async function run(program) {
   let failed = false;
   const look = async (name, thing) => {

@@ -1,4 +1,4 @@
-// kafkajs at any cluster: `node kafkajs.mjs BOOTSTRAP [failover]`.
+// Runs the client checks with kafkajs against any cluster: `node kafkajs.mjs BOOTSTRAP [failover]`.
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import kafkajs from "kafkajs";
@@ -14,7 +14,7 @@ import {
 const { CompressionCodecs, CompressionTypes, ConfigResourceTypes, Kafka, logLevel } = kafkajs;
 const zstd = await new Promise((resolve) => ZstdCodec.run((found) => resolve(new found.Simple())));
 
-// kafkajs brings gzip only.
+// gzip is the only codec built into kafkajs.
 CompressionCodecs[CompressionTypes.Snappy] = snappy;
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
   compress: (encoder) => lz4.compressFrame(encoder.buffer),
@@ -55,7 +55,7 @@ class Program {
     }
   }
 
-  // kafkajs hears of a rebalance, and ends, only between fetches, which wait 5 s unless told otherwise.
+  // kafkajs can notice a rebalance or shut down only between fetches, and a fetch waits up to 5 s by default.
   consumer(settings) {
     return this.kafka.consumer({ maxWaitTimeInMs: 200, ...settings });
   }
@@ -66,7 +66,7 @@ class Program {
     return topic;
   }
 
-  // What a consumer reads while `use` goes on; every consumer of kafkajs has a group.
+  // Runs a consumer while `use` runs, and passes `use` the growing list of records. kafkajs always requires a group.
   async reading(topic, groupId, use) {
     const consumer = this.consumer({ groupId });
     const found = [];
@@ -138,7 +138,7 @@ class Program {
     }
   }
 
-  // kafkajs commits given offsets, or by itself.
+  // kafkajs has two ways to commit: explicit offsets and auto-commit.
   async commit() {
     const topic = await this.filled("commit");
     const group = `${this.run}-commit`;
@@ -225,7 +225,7 @@ class Program {
     await until("the topic is gone", async () => !(await this.admin.listTopics()).includes(topic));
   }
 
-  // Made by a producer, and not when that is switched off.
+  // A producer creates a missing topic, unless auto-creation is switched off.
   async unknownTopic() {
     await this.send(`${this.run}-made`, records(1));
     await assert.rejects(
@@ -253,7 +253,7 @@ class Program {
     const topic = await this.topic("failover");
     const producer = this.kafka.producer({ idempotent: true });
     await producer.connect();
-    // A batch is awaited before the next: kafkajs keeps no order between calls of send.
+    // Await each batch before sending the next: kafkajs does not preserve order across concurrent calls to send.
     for (let first = 0; first < FAILOVER; first += 10) {
       const messages = Array.from({ length: 10 }, (_, index) => ({ value: `${first + index}` }));
       await producer.send({ topic, messages });

@@ -1,4 +1,4 @@
-// One record over SASL_SSL: `node secure.mjs BOOTSTRAP CA USER PASSWORD TOPIC`. Prints the value that it has read.
+// Round-trips one record over SASL_SSL and prints its value: `node secure.mjs BOOTSTRAP CA USER PASSWORD TOPIC`.
 import { readFileSync } from "node:fs";
 import kafkajs from "kafkajs";
 

@@ -1,5 +1,5 @@
-// One record over SASL_SSL, from the Java producer to Kafka Streams: `java -cp 'lib/*' Secure.java PROPERTIES TOPIC`.
-// Prints the value that it has read.
+// Sends one record over SASL_SSL with the Java producer, reads it with Kafka Streams and prints its value.
+// Usage: `java -cp 'lib/*' Secure.java PROPERTIES TOPIC`.
 
 import java.io.FileInputStream;
 import java.util.Properties;

@@ -1,5 +1,5 @@
-// Kafka Streams at any cluster: `java -cp 'lib/*' WordCount.java BOOTSTRAP [failover]`. Words are counted in a store that
-// is kept in a changelog topic, at least once.
+// Runs a Kafka Streams word count against any cluster: `java -cp 'lib/*' WordCount.java BOOTSTRAP [failover]`.
+// Processing is at-least-once, and the state store is backed by a changelog topic.
 
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
@@ -75,7 +75,7 @@ public class WordCount {
         }
     }
 
-    // An instance with an empty folder: what it knows comes from the cluster.
+    // Starts an instance with an empty state directory, so it must restore any state from the cluster.
     KafkaStreams start(String name) throws Exception {
         var builder = new StreamsBuilder();
         builder.<String, String>stream(name + "-lines")
@@ -96,7 +96,7 @@ public class WordCount {
         return streams;
     }
 
-    // Each line has one word of WORDS and the word "all".
+    // Each line has one of WORDS distinct words, followed by the word "all".
     void produce(String name, boolean killInTheMiddle) throws Exception {
         Map<String, Object> settings = Map.of("bootstrap.servers", bootstrap);
         try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
@@ -130,7 +130,7 @@ public class WordCount {
         return made;
     }
 
-    // The last count of each word, once none is below what is expected.
+    // Reads until every word has reached at least its expected count, and returns the latest count of each.
     Map<String, Long> counted(String name, Map<String, Long> expected) {
         Map<String, Object> settings = Map.of(
             "bootstrap.servers", bootstrap, "group.id", name + "-reader", "auto.offset.reset", "earliest");

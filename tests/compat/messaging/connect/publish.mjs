@@ -1,4 +1,4 @@
-// Connect's own client: node publish.mjs http://HOST:PORT TOPIC, beside the schema in ottla.binpb.
+// Publishes with Connect's own client: node publish.mjs http://HOST:PORT TOPIC. Reads the schema from ./ottla.binpb.
 import { readFileSync } from "node:fs";
 import { createFileRegistry, fromBinary } from "@bufbuild/protobuf";
 import { FileDescriptorSetSchema } from "@bufbuild/protobuf/wkt";

@@ -1,4 +1,4 @@
-// Envoy's configuration, judged by Envoy's own protos; it comes from standard input.
+// Reads an Envoy configuration from standard input and validates it against Envoy's own protos.
 package main
 
 import (
@@ -35,7 +35,7 @@ func main() {
 	}
 }
 
-// The generated check of a message does not look into what lies in an Any.
+// check validates a message recursively, because the generated validation does not look inside an Any.
 func check(message proto.Message) error {
 	if rules, ok := message.(interface{ ValidateAll() error }); ok {
 		if err := rules.ValidateAll(); err != nil {

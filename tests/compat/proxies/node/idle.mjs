@@ -1,5 +1,5 @@
-// A client on proto/ alone whose streams are silent for some seconds: node idle.mjs BOOTSTRAP SECONDS. What it produces then
-// comes over the streams that were open before.
+// A client built only from proto/: node idle.mjs BOOTSTRAP SECONDS. It sends no records for SECONDS, then checks that
+// a new record still travels over the streams that it opened earlier.
 
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -26,7 +26,7 @@ const log = new ottla.v1.LogService(`${leader.host}:${leader.port}`, plain);
 
 const produce = log.StreamProduce();
 const answers = produce[Symbol.asyncIterator]();
-// Sends again while the topic is new to its leader.
+// Resends the request on a retriable error: the leader may not know the new topic yet.
 async function ask(request) {
   produce.write({ request });
   const [answer] = (await answers.next()).value.response.partitions;
@@ -62,7 +62,7 @@ try {
   });
   if ((await read(LINES)).some((value) => value !== LINE)) throw new Error("other records came");
   const later = read(1);
-  // An empty request is answered by an empty response: no proxy takes the stream for dead.
+  // Send empty requests, which get empty responses, so that no proxy closes the produce stream as idle.
   for (let second = 0; second < seconds; second += 5) {
     await ask({});
     await sleep(5000);

@@ -1,5 +1,5 @@
-// Package checks is what the programs of this folder share: the list of things, and the records that they send and
-// expect back. It is tests/compat/clients/python/checks.py in Go.
+// Package checks holds what the Go client programs share: the list of checks, and the records that they send and
+// expect back. It is the Go version of tests/compat/clients/python/checks.py.
 package checks
 
 import (
@@ -22,7 +22,7 @@ const (
 	Failover   = 3000
 )
 
-// Header is one of a record's; names repeat, a value may be empty.
+// Header is a record header. Names may repeat, and a value may be empty.
 type Header struct {
 	Name  string
 	Value []byte
@@ -36,7 +36,7 @@ type Sent struct {
 	Ms      int64
 }
 
-// Program has a method for each thing.
+// Program has a method for each check.
 type Program interface {
 	Codec(codec string) error
 	Idempotent() error
@@ -54,7 +54,7 @@ type Program interface {
 	Failover() error
 }
 
-// Records returns different ones, in order.
+// Records returns `count` distinct records, numbered in order.
 func Records(count int) []Sent {
 	made := make([]Sent, 0, count)
 	for number := range count {
@@ -72,7 +72,7 @@ func Records(count int) []Sent {
 	return made
 }
 
-// Same is an error that shows both, cut short, or nil.
+// Same returns nil if both values print the same, and otherwise an error that shows both, truncated.
 func Same(what string, found, expected any) error {
 	left, right := fmt.Sprintf("%v", found), fmt.Sprintf("%v", expected)
 	if left == right {
@@ -100,7 +100,7 @@ func SameRecords(found, expected []Sent) error {
 	return nil
 }
 
-// Until waits for a condition that nothing tells.
+// Until polls `done` until it returns true or an error, or until Limit has passed.
 func Until(what string, done func() (bool, error)) error {
 	deadline := time.Now().Add(Limit)
 	for {
@@ -120,14 +120,14 @@ func Unique(client string) string {
 	return fmt.Sprintf("%s-%d", client, time.Now().UnixMicro())
 }
 
-// AskToKillTheLeader tells who runs this; it kills the leader of partition 0 and answers with a line.
+// AskToKillTheLeader asks the test runner to kill the leader of partition 0, and waits for its reply on stdin.
 func AskToKillTheLeader(topic string) error {
 	fmt.Println("KILL", topic)
 	line, err := bufio.NewReader(os.Stdin).ReadString('\n')
 	return errors.Join(err, Same("answer", strings.TrimSpace(line), "killed"))
 }
 
-// Run is `program BOOTSTRAP [failover]`: a line a thing, exit code 1 when one failed.
+// Run implements `program BOOTSTRAP [failover]`. It prints one line per check and exits with 1 if any check failed.
 func Run(program func(bootstrap []string) (Program, error)) {
 	made, err := program(strings.Split(os.Args[1], ","))
 	if err != nil {

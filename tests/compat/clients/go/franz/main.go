@@ -1,4 +1,4 @@
-// franz-go at any cluster: `franz BOOTSTRAP [failover]`.
+// Runs the client checks with franz-go against any cluster: `franz BOOTSTRAP [failover]`.
 package main
 
 import (
@@ -41,7 +41,7 @@ func (p *program) topic(name string, partitions int32) (string, error) {
 	return topic, err
 }
 
-// with is a client with settings of its own for as long as it is used.
+// with creates a client with the given options, passes it to `use`, and then closes it.
 func (p *program) with(use func(context.Context, *kgo.Client) error, options ...kgo.Opt) error {
 	ctx, cancel := limited()
 	defer cancel()
@@ -69,7 +69,7 @@ func (p *program) send(topic string, what []checks.Sent, options ...kgo.Opt) err
 	}, options...)
 }
 
-// filled is a topic of one partition with 200 records.
+// filled creates a topic with one partition and writes 200 records to it.
 func (p *program) filled(name string) (string, error) {
 	topic, err := p.topic(name, 1)
 	if err != nil {
@@ -139,7 +139,7 @@ func (p *program) Idempotent() error {
 	return errors.Join(err, checks.SameRecords(sent(found), checks.Records(500)))
 }
 
-// member is one of a group, and what it has at the moment.
+// member is a consumer group member and the number of partitions it currently owns.
 type member struct {
 	client *kgo.Client
 	owned  int
@@ -162,7 +162,7 @@ func (p *program) member(topic, group string) (*member, error) {
 	return made, err
 }
 
-// poll takes what is there; its callbacks run only between polls.
+// poll adds the values of the available records to `seen`. Rebalance callbacks run only between polls.
 func (m *member) poll(seen map[string]bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 	defer cancel()
@@ -258,7 +258,7 @@ func (p *program) Commit() error {
 	)
 }
 
-// firstOf does one after the other and ends with the first error.
+// firstOf runs the steps in order and stops at the first error.
 func firstOf(steps ...func() error) error {
 	for _, step := range steps {
 		if err := step(); err != nil {
@@ -330,7 +330,7 @@ func (p *program) Configs() error {
 		return err
 	}
 	values := map[string]string{}
-	// Any broker may be asked, and hear of topic and change a moment later.
+	// The request may go to any broker, which may learn of the topic and the change a moment later.
 	err = checks.Until("the change is seen", func() (bool, error) {
 		described, err := p.admin.DescribeTopicConfigs(ctx, topic)
 		if err != nil {
@@ -443,7 +443,7 @@ func (p *program) DeleteTopics() error {
 	})
 }
 
-// UnknownTopic: made by a producer that says so, and not otherwise.
+// UnknownTopic checks that a producer creates a missing topic only if it allows auto-creation.
 func (p *program) UnknownTopic() error {
 	one := checks.Records(1)
 	if err := p.send(p.run+"-made", one, kgo.AllowAutoTopicCreation()); err != nil {

@@ -1,4 +1,4 @@
-// sarama at any cluster: `sarama BOOTSTRAP [failover]`.
+// Runs the client checks with sarama against any cluster: `sarama BOOTSTRAP [failover]`.
 package main
 
 import (
@@ -13,7 +13,7 @@ import (
 	"ottla/clients/checks"
 )
 
-// nowhere is the position of who commits nothing.
+// nowhere is the position to pass when nothing should be committed.
 const nowhere = -1
 
 type program struct {
@@ -29,7 +29,7 @@ func main() {
 	})
 }
 
-// settings are sarama's own, with what the things here need.
+// settings returns sarama's defaults, adjusted for these checks, with `changes` applied.
 func settings(changes ...func(*sarama.Config)) *sarama.Config {
 	made := sarama.NewConfig()
 	made.Producer.Return.Successes = true
@@ -82,7 +82,7 @@ func (p *program) filled(name string) (string, error) {
 	return topic, p.send(topic, checks.Records(200))
 }
 
-// read takes so many of partition 0, from an offset on.
+// read returns `count` records from partition 0, starting at `offset`.
 func (p *program) read(topic string, offset int64, count int) ([]*sarama.ConsumerMessage, error) {
 	consumer, err := sarama.NewConsumer(p.bootstrap, settings())
 	if err != nil {
@@ -150,7 +150,7 @@ func (p *program) Idempotent() error {
 	return errors.Join(err, checks.SameRecords(sent(found), checks.Records(500)))
 }
 
-// member reads in a group until it is told to leave; `work` gets each record with the session.
+// member consumes in a group until it is told to leave. `work` is called with the session and each record.
 type member struct {
 	group  sarama.ConsumerGroup
 	stop   context.CancelFunc
@@ -269,7 +269,7 @@ func (p *program) Group() error {
 	return errors.Join(err, first.leave())
 }
 
-// goOn reads from where the group has left off, and after the tenth record commits a position, if one is given.
+// goOn checks that the group resumes at `offset`, and after the tenth record commits `position`, if one is given.
 func (p *program) goOn(topic, group string, offset, position int64) error {
 	first := make(chan int64, 1)
 	tenth := make(chan error, 1)
@@ -293,8 +293,8 @@ func (p *program) goOn(topic, group string, offset, position int64) error {
 	return errors.Join(err, joined.leave(), checks.Same("goes on at", <-first, offset))
 }
 
-// commit asks again until the group's position is there: sarama keeps a commit that meets a coordinator on its way
-// to another node for the next time, and tells nobody.
+// commit retries until the group's committed offset is `position`. If the coordinator is moving to another node,
+// sarama silently holds the commit back until the next call.
 func (p *program) commit(session sarama.ConsumerGroupSession, topic, group string, position int64) error {
 	if position == nowhere {
 		return nil
@@ -396,7 +396,7 @@ func (p *program) Configs() error {
 		}
 		return err
 	}
-	// Any broker may be asked, and hear of topic and change a moment later.
+	// The request may go to any broker, which may learn of the topic and the change a moment later.
 	err = checks.Until("the change is seen", func() (bool, error) {
 		err := describe(sarama.TopicResource, topic)
 		if errors.Is(err, sarama.ErrUnknownTopicOrPartition) {
@@ -495,7 +495,7 @@ func (p *program) DeleteTopics() error {
 	})
 }
 
-// UnknownTopic: made by a producer, and not when that is switched off.
+// UnknownTopic checks that a producer creates a missing topic, unless auto-creation is switched off.
 func (p *program) UnknownTopic() error {
 	if err := p.send(p.run+"-made", checks.Records(1)); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// One record over SASL_SSL: `secure franz|sarama BOOTSTRAP CA USER PASSWORD TOPIC`. Prints the value that it has read.
+// Round-trips one record over SASL_SSL and prints its value: `secure franz|sarama BOOTSTRAP CA USER PASSWORD TOPIC`.
 package main
 
 import (

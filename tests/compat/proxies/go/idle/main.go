@@ -1,5 +1,5 @@
-// A client on proto/ alone whose streams are silent for some seconds: idle BOOTSTRAP SECONDS. What it produces then comes over
-// the streams that were open before.
+// A client built only from proto/: idle BOOTSTRAP SECONDS. It sends no records for SECONDS, then checks that a new
+// record still travels over the streams that it opened earlier.
 package main
 
 import (
@@ -52,7 +52,7 @@ func leader(ctx context.Context, admin pb.AdminServiceClient, topic string) pb.L
 	return nil
 }
 
-// Sends again while the topic is new to its leader.
+// ask resends the request on a retriable error: the leader may not know the new topic yet.
 func ask(stream pb.LogService_StreamProduceClient, request *pb.ProduceRequest) {
 	must(0, stream.Send(&pb.StreamProduceRequest{Request: request}))
 	for _, part := range must(stream.Recv()).Response.Partitions {
@@ -111,7 +111,7 @@ func main() {
 	}
 	later := make(chan string)
 	go func() { later <- read(fetch, 1)[0] }()
-	// An empty request is answered by an empty response: no proxy takes the stream for dead.
+	// Send empty requests, which get empty responses, so that no proxy closes the produce stream as idle.
 	for range seconds / 5 {
 		ask(produce, &pb.ProduceRequest{})
 		time.Sleep(5 * time.Second)
