@@ -12,6 +12,7 @@ import msgspec
 
 from ottla.client.channels import BrokerChannels, ClientChannels, GrpcChannels, call_timeout_s
 from ottla.client.errors import (
+    UNREACHABLE,
     AuthenticationError,
     BrokerError,
     ClosedError,
@@ -237,7 +238,7 @@ class ClusterView:
     async def _first_answer(
         self, attempt: Callable[[grpc.aio.Channel], Awaitable[Reply]], node_id: int | None
     ) -> Reply:
-        """Return the first useful response. After UNAVAILABLE and DEADLINE_EXCEEDED, the next node is tried; other
+        """Return the first useful response. After a status in `UNREACHABLE`, the next node is tried; other
         errors are raised as grpc.aio.AioRpcError. Raises NoBrokerError if no node gives a useful response, TlsError
         instead if TLS has kept the client from ever getting one, and AuthenticationError.
 
@@ -260,7 +261,7 @@ class ClusterView:
             except grpc.aio.AioRpcError as error:
                 if error.code() is grpc.StatusCode.UNAUTHENTICATED:
                     raise AuthenticationError(address, plain_reason(error)) from None
-                if error.code() not in (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED):
+                if error.code() not in UNREACHABLE:
                     raise
                 self._failed_at[address] = loop.time()
                 if is_refusal(error):

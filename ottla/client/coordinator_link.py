@@ -9,7 +9,7 @@ import grpc
 import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, ClientError, NoBrokerError, plain_reason
+from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, plain_reason
 from ottla.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2, groups_pb2_grpc
@@ -23,7 +23,6 @@ PAUSE_S = 0.03
 PAUSE_MAX_S = 0.3
 
 MOVED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
-_UNREACHABLE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
 
 
 class _CoordinatorResponse(Protocol):
@@ -98,7 +97,7 @@ class CoordinatorLink:
                 reply = await attempt(stub, timeout_s)
         except grpc.aio.AioRpcError as error:
             self._forget(address)
-            if error.code() in _UNREACHABLE:
+            if error.code() in UNREACHABLE:
                 raise NoBrokerError(
                     f"the coordinator of group {self._group_id} at {address}: {plain_reason(error)}"
                 ) from None

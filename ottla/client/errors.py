@@ -14,6 +14,8 @@ DENIALS = frozenset(
     (ErrorCode.TOPIC_AUTHORIZATION_FAILED, ErrorCode.GROUP_AUTHORIZATION_FAILED, ErrorCode.CLUSTER_AUTHORIZATION_FAILED)
 )
 """The codes with which a node refuses a client that lacks a right."""
+UNREACHABLE = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.CANCELLED)
+"""The statuses after which a client tries another node. A node that shuts down ends its calls with CANCELLED."""
 
 
 class ClientError(OttlaError):

@@ -179,10 +179,7 @@ class DelayedSender:
                 )
                 break
             except grpc.aio.AioRpcError as error:
-                if error.code() is not grpc.StatusCode.CANCELLED:
-                    raise BrokerError.of_call(error) from error
-                # A node that shuts down returns this for calls that it has not started.
-                cause: Exception = error
+                raise BrokerError.of_call(error) from error
             except NoBrokerError as error:
                 cause = error
             if loop.time() - since_s > self._delivery_timeout_s:

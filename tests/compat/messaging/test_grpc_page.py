@@ -25,6 +25,7 @@ from tests.compat.messaging.programs import (
     in_typescript,
 )
 from tests.compat.messaging.secure_publishers import check_secure_publisher
+from tests.compat.messaging.stopping_server import stopping_server
 from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.integration, pytest.mark.extended]
@@ -98,6 +99,18 @@ def listed(nodes: Sequence[str]) -> Iterator[str]:
     yield f"ipv4:{','.join(nodes)}"
 
 
+def check_retry_after_shutdown(programs: Programs, cluster: Cluster) -> None:
+    """Check that the publisher retries a call that a shutdown ends. Each library reports it with another status."""
+    topic = cluster.topic()
+    with (
+        stopping_server() as stopping,
+        balanced([stopping, *cluster.grpc.split(",")]) as address,
+        publishing(programs, [address, topic]),
+    ):
+        pass
+    assert len(cluster.read(topic)) == 100
+
+
 Reached = Callable[[Sequence[str]], AbstractContextManager[str]]
 
 
@@ -124,7 +137,7 @@ def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(
         with publishing(programs, [address, topic]) as publisher:
             ottla_cluster.read(topic, 10)
             with ottla_cluster.kill(ottla_cluster.nodes[0]):
-                publisher.wait(LIMIT_S)
+                assert publisher.wait(LIMIT_S) == 0, publisher.communicate()[0]
                 until_all_are_done(ottla_cluster, topic, output, 100)
         settled = received(output)
         # From now on, the stopped worker holds its records without acknowledging them, until it is killed.
@@ -141,5 +154,6 @@ def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(
     wanted = {f"customer-{number}": [*range(number, 100, 10)] * 2 for number in range(10)}
     assert by_key == wanted
     assert len(ottla_cluster.read(topic)) == 200
+    check_retry_after_shutdown(programs, ottla_cluster)
     if built is not in_python:
         check_secure_publisher(programs, "GRPC")

@@ -1,10 +1,13 @@
 """Which node's metadata wins."""
 
 import asyncio
+import itertools
 from collections.abc import Iterator
 from types import SimpleNamespace
 from typing import Any, cast
 
+import grpc
+import grpc.aio
 import pytest
 
 from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView
@@ -41,6 +44,21 @@ def test_the_next_node_is_asked_when_one_is_cut_off() -> None:
 
 def test_stale_metadata_is_used_when_all_nodes_are_cut_off() -> None:
     assert asked(True, True) == (0, 2)
+
+
+def test_the_next_node_is_asked_when_one_shuts_down_during_the_call() -> None:
+    async def run() -> None:
+        view, calls = ClusterView(["127.0.0.1:1", "127.0.0.1:2"]), itertools.count()
+
+        async def answer(_stub: object, _timeout_s: float) -> pb.GetMetadataResponse:
+            if next(calls) == 0:
+                raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata())
+            return pb.GetMetadataResponse(controller_id=2)
+
+        assert (await view.ask(answer)).controller_id == 2
+        await view.close_channels()
+
+    asyncio.run(run())
 
 
 def met(bootstrap: str | None) -> list[str]:
