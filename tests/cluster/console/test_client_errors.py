@@ -9,13 +9,24 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from ottla.cluster.counters import COUNTED_ITEMS_MAX
 from ottla.v1 import admin_pb2, admin_pb2_grpc, log_pb2, log_pb2_grpc, messaging_pb2, messaging_pb2_grpc
-from tests.cluster.console.events.test_one_node import one_node
+from tests.cluster.console.events.test_one_node import OneNode, one_node
+from tests.integration.groups_lab import until
+from tests.timeouts import LONG_LEASE
+
+LEASE = [f"{key}={value}" for key, value in LONG_LEASE.items()]
+
+
+def leads(one: OneNode, topic: str) -> bool:
+    assert one.node.broker is not None
+    return any(each.topic == topic for each in one.node.broker.replicas.led())
 
 
 def test_errors_of_calls_and_of_their_items_are_counted_once(tmp_path: Path) -> None:
     async def scenario() -> None:
-        async with one_node(tmp_path) as one, grpc.aio.insecure_channel(one.addresses["GRPC"]) as channel:
+        async with one_node(tmp_path, *LEASE) as one, grpc.aio.insecure_channel(one.addresses["GRPC"]) as channel:
             await one.admin.create_topic("orders")
+            # The topic exists before its log does, and until then a fetch gets NOT_LEADER_OR_FOLLOWER.
+            await until(lambda: leads(one, "orders"), "the log of orders")
             kafka = AIOKafkaAdminClient(bootstrap_servers=one.addresses["KAFKA"])
             await kafka.start()
             await kafka.create_topics([NewTopic("orders", 1, 1)])
