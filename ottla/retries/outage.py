@@ -36,8 +36,8 @@ LASTING = frozenset(
 def is_outage(error: BaseException) -> bool:
     """Return whether the cluster may have caused an error, so that the same call can succeed later.
 
-    All others end an app: bugs, a wrong definition, missing rights, and the cancellation of this task. Call it where
-    the error was caught.
+    Bugs, a wrong definition, missing rights and the cancellation of this task are not outages. Call this function
+    where the error was caught.
     """
     if isinstance(error, BaseExceptionGroup):
         return all(is_outage(each) for each in error.exceptions)

@@ -51,7 +51,7 @@ def test_cancelling_the_caller_cancels_all_tasks() -> None:
         task = asyncio.get_running_loop().create_task(run_until_first_ends(waits(1), waits(2)))
         await asyncio.sleep(0.1)
         task.cancel()
-        await asyncio.wait([task])
+        await asyncio.wait([task], timeout=1)
         assert task.cancelled()
         assert ended == [1, 2]
 

@@ -55,15 +55,16 @@ def test_offset_before_returns_an_offset_before_all_records_from_that_time_on(
             best = (stamp, number)
         if number % 3 == 0:
             times.append(best[0], BASE + best[1])
+    entries = [times.entry(index) for index in range(len(times))]
+    assert all(stamps[offset - BASE] == stamp for stamp, offset in entries)
+    before = [(stamp, offset) for stamp, offset in entries if offset < BASE + end]
     start = times.offset_before(asked) - BASE
+    assert start + BASE == max((offset for stamp, offset in entries if stamp < asked), default=BASE)
     assert all(stamp < asked for stamp in stamps[:start])
     again = TimeIndex.decode(BASE, times.encode())
-    found = again.largest_before(BASE + end)
-    if found is not None:
-        assert found[1] - BASE < end
-        assert stamps[found[1] - BASE] == found[0]
+    assert again.largest_before(BASE + end) == (before[-1] if before else None)
     again.truncate(BASE + end)
-    assert all(again.entry(index)[1] < BASE + end for index in range(len(again)))
+    assert [again.entry(index) for index in range(len(again))] == before
 
 
 @pytest.mark.parametrize("data", [b"x", bytes(24)])

@@ -20,6 +20,7 @@ from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import RealDisk
 from ottla.storage.work_steps import Steps
 from tests.storage.batches import run
+from tests.timeouts import LIMIT_S
 
 
 @pytest.fixture(params=["real", "simulated"])
@@ -309,15 +310,29 @@ def test_a_file_that_is_closed_during_a_sync_keeps_its_descriptor_until_the_end(
     disk.close_disk()
 
 
-def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path) -> None:
+def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)
+    entered, released = threading.Event(), threading.Event()
+
+    def blocked_sync(_fd: int) -> None:
+        entered.set()
+        released.wait()
+
+    monkeypatch.setattr(real_disk, "sync_data", blocked_sync)
 
     async def story() -> None:
         async with asyncio.TaskGroup() as group:
             task = group.create_task(disk.sync([file]))
-            await asyncio.sleep(0)
-            task.cancel()
+            try:
+                assert await asyncio.to_thread(entered.wait, LIMIT_S)
+                task.cancel()
+                await asyncio.sleep(0.05)
+                while_blocked = (task.done(), file._pins)
+            finally:
+                released.set()
+        assert while_blocked == (False, 1)
+        assert task.cancelled()
         assert file._pins == 0
 
     run(story())

@@ -33,9 +33,9 @@ def part(
     )
 
 
-def test_nothing_changes_between_equal_images() -> None:
-    one = image(topic(part(1)))
-    assert not local_changes(one, one, ME)
+def test_an_unchanged_partition_is_not_reported() -> None:
+    same = part(1)
+    assert not local_changes(image(topic(same)), image(topic(same)), ME)
 
 
 def test_a_new_topic_is_led_or_followed() -> None:

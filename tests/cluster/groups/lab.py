@@ -13,6 +13,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord, decode_record
 from ottla.cluster.groups.settings import GroupSettings, MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
+from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, write
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity
@@ -22,6 +23,11 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAss
 SESSION_MS = 10_000
 REBALANCE_MS = 30_000
 GROUP = "g"
+
+
+def subscription(*topics: str, generation: int = -1) -> bytes:
+    """A consumer's subscription, with its last generation if any."""
+    return write(ConsumerProtocolSubscription(topics=topics, generation_id=generation), 2)
 
 
 class Lab:

@@ -7,7 +7,7 @@ import pytest
 from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.groups.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ottla.errors import ErrorCode, OttlaError
-from tests.cluster.groups.lab import GROUP, Lab
+from tests.cluster.groups.lab import GROUP, Lab, subscription
 
 DAY_MS = 24 * 60 * 60 * 1000
 
@@ -107,9 +107,20 @@ def test_offset_delete_requires_known_subscriptions(kind: str, refused: bool) ->
     lab.coordinator.check_delete_offsets(GROUP)
 
 
+def only_reader_of(lab: Lab, topic: str) -> tuple[int, str]:
+    """Form a stable group of one member, and return the generation and the member's id.
+
+    The subscriptions of `Lab.settled` cannot be decoded, so no offset of its members ever expires.
+    """
+    joined = lab.answers[lab.join(protocols=(("range", subscription(topic)),))]
+    lab.sync(joined.member_id, joined.generation_id, {joined.member_id: b""})
+    assert lab.group.subscribed == frozenset({topic})
+    return joined.generation_id, joined.member_id
+
+
 def test_offsets_outlive_their_group_by_the_retention_time() -> None:
     lab = Lab(offsets_retention_ms=DAY_MS)
-    generation, (only,) = lab.settled("a")
+    generation, only = only_reader_of(lab, "t")
     lab.commit(9, only, generation)
     lab.wall_ms += 5 * DAY_MS
     expire(lab)
@@ -141,9 +152,9 @@ def test_a_group_without_members_or_offsets_expires_early() -> None:
 def test_while_a_group_rebalances_nothing_expires() -> None:
     """KAFKA-13636."""
     lab = Lab(offsets_retention_ms=DAY_MS)
-    generation, (only,) = lab.settled("a")
+    generation, only = only_reader_of(lab, "other")
     lab.commit(9, only, generation)
-    lab.join(client="b")
+    lab.join(client="b", protocols=(("range", subscription("t")),))
     lab.wall_ms += 5 * DAY_MS
     expire(lab)
     assert lab.committed() == 9

@@ -177,8 +177,14 @@ def test_a_client_can_resubscribe_long_after_unsubscribing() -> None:
         await asyncio.sleep(1)
         call.say(unsubscribe=[common_pb2.TopicPartition(topic="t")])
         await asyncio.sleep(3 * KEEPALIVE_S)
+        append(call.partition, b"x")
+        call.say("t")
+        await asyncio.sleep(1)
 
-    assert play(story).ended_s is None
+    call = play(story)
+    assert call.ended_s is None
+    _, last = call.heard[-1]
+    assert [each.next_offset for each in last.partitions] == [1]
 
 
 def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:

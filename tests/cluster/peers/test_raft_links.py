@@ -97,8 +97,10 @@ class _Asked(_Dying):
         super().__init__()
         self.answers_s = answers_s
         self.listens = Probe.ALIVE
+        self.calls = 0
 
     async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: object = None) -> bytes:
+        self.calls += 1
         if self.answers_s is None:
             raise PeerGoneError("connection reset")
         await asyncio.sleep(min(self.answers_s, timeout_s))
@@ -164,7 +166,6 @@ class _Breaking(_Asked):
 
     def __init__(self) -> None:
         super().__init__(None)
-        self.calls = 0
 
     async def call(self, peer: Peer, method: str, request: bytes, timeout_s: float, _traffic: object = None) -> bytes:
         self.calls += 1
@@ -204,14 +205,17 @@ def test_an_earlier_message_does_not_count_as_a_heartbeat() -> None:
 
 
 def test_concurrent_probes_of_a_slow_peer_share_one_response() -> None:
+    network = _Asked(0.04)
+
     async def run() -> float:
-        async with _linked(_Asked(0.04)) as links:
+        async with _linked(network) as links:
             loop = asyncio.get_running_loop()
             began_s = loop.time()
             await asyncio.gather(*(links.verify([2]) for _ in range(100)))
             return loop.time() - began_s
 
     assert simulate(run()) < 0.05
+    assert network.calls == 1
 
 
 def test_the_next_caller_takes_over_a_cancelled_probe() -> None:

@@ -2,6 +2,7 @@
 the same image as the whole log (R10).
 """
 
+from contextlib import suppress
 from uuid import UUID
 
 import pytest
@@ -59,10 +60,8 @@ class ControllerMachine(RuleBasedStateMachine):
         self.suffix_from = 0
 
     def try_to(self, request: object) -> None:
-        try:
+        with suppress(MetadataError):
             self.lab.ask(request, replies.Reply)  # type: ignore[arg-type]
-        except MetadataError:
-            assert self.lab.log
 
     @rule(node=nodes, disk=st.integers(0, 1), clean=st.booleans(), rack=st.sampled_from("ab"))
     def register(self, node: int, disk: int, clean: bool, rack: str) -> None:

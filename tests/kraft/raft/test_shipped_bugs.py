@@ -135,7 +135,8 @@ def test_r5_a_response_to_an_earlier_round_does_not_confirm_a_later_read() -> No
 
 
 def test_r5_a_learners_response_does_not_confirm_a_read() -> None:
-    bench = Bench()
+    """With two voters, the leader and the learner would be a majority of all three nodes."""
+    bench = Bench(1, 2)
     bench.lead()
     bench.acknowledge(2, 1)
     bench.node.propose_membership(MembershipChange(ChangeKind.ADD_LEARNER, 4, "node4:1"), bench.now_ms)
@@ -144,6 +145,8 @@ def test_r5_a_learners_response_does_not_confirm_a_read() -> None:
     bench.settle()
     bench.acknowledge(4, 1, round_=1)
     assert bench.reads == []
+    bench.acknowledge(2, 2, round_=1)
+    assert len(bench.reads) == 1
 
 
 @pytest.mark.parametrize("paused_s", [1, 5, 30])

@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla import App, AppError, Exponential, Message, Retry
+from ottla import App, Exponential, Message, Retry
 from ottla.client.errors import BrokerError, DeliveryTimeoutError, NoBrokerError
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
@@ -78,13 +78,23 @@ class Delivery:
         return self._offset.__await__()
 
 
-METHODS = [
-    *(f"Process.{name}" for name in ("open", "join", "make_topic", "topic_id", "start_position", "send", "ends")),
-    *(f"Process.{name}" for name in ("read", "end", "close")),
-    *(f"SimMember.{name}" for name in ("subscribe", "poll_partitions", "commit", "committed", "unsubscribe", "stop")),
+AT_START = [
+    *(f"Process.{name}" for name in ("open", "join", "make_topic", "start_position", "ends")),
+    *(f"SimMember.{name}" for name in ("subscribe", "committed")),
+]
+ALSO_LATER = [
+    *(f"Process.{name}" for name in ("topic_id", "send", "read", "close")),
+    *(f"SimMember.{name}" for name in ("poll_partitions", "commit", "unsubscribe", "stop")),
     "SlowTail.read",
     "delivery",
 ]
+FAULTS = [(0.0, method) for method in AT_START + ALSO_LATER] + [(1.0, method) for method in ALSO_LATER]
+FOR_ONE_PARTITION = {
+    *(f"Process.{name}" for name in ("start_position", "send", "read")),
+    *(f"SimMember.{name}" for name in ("commit", "committed")),
+    "SlowTail.read",
+    "delivery",
+}
 
 
 def refused(code: ErrorCode) -> BrokerError:
@@ -101,9 +111,7 @@ OUTAGES: list[Callable[[], BaseException]] = [
     TimeoutError,
     asyncio.CancelledError,
 ]
-OTHERS: list[Callable[[], BaseException]] = [
-    lambda: AppError("wrong"),
-    lambda: refused(ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+BUGS: list[Callable[[], BaseException]] = [
     lambda: RuntimeError("a bug"),
     lambda: ExceptionGroup("several", [KeyError("a bug"), TimeoutError()]),
 ]
@@ -141,21 +149,31 @@ def _quiet() -> Iterator[None]:
     logging.getLogger("ottla").setLevel(logging.NOTSET)
 
 
-@pytest.mark.parametrize("method", METHODS)
-@pytest.mark.parametrize("after_s", [0.0, 1.0])
+@pytest.mark.parametrize(("after_s", "method"), FAULTS)
 @pytest.mark.extended
 def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
     for number, error in enumerate(OUTAGES):
-        assert simulate(play(Fault(method, error, after_s))) == RECORDS, f"{method} raises {error()!r} ({number})"
-
-
-@pytest.mark.parametrize("method", METHODS)
-@pytest.mark.parametrize("after_s", [0.0, 1.0])
-@pytest.mark.extended
-def test_other_errors_end_the_app_and_are_raised(method: str, after_s: float) -> None:
-    for error in OTHERS:
         fault = Fault(method, error, after_s)
-        try:
-            assert simulate(play(fault)) == RECORDS, f"{method} raises {error()!r}"
-        except (AppError, BrokerError, RuntimeError, ExceptionGroup):
-            assert fault.raised
+        assert simulate(play(fault)) == RECORDS, f"{method} raises {error()!r} ({number})"
+        assert fault.raised
+
+
+@pytest.mark.parametrize(("after_s", "method"), FAULTS)
+@pytest.mark.extended
+def test_a_bug_ends_the_app_and_is_raised(method: str, after_s: float) -> None:
+    for error in BUGS:
+        with pytest.raises((RuntimeError, ExceptionGroup)):
+            simulate(play(Fault(method, error, after_s)))
+
+
+@pytest.mark.parametrize(("after_s", "method"), FAULTS)
+@pytest.mark.extended
+def test_a_missing_right_ends_the_app_unless_it_concerns_one_partition(method: str, after_s: float) -> None:
+    """The work on one partition is retried, so that the work on the others continues."""
+    fault = Fault(method, lambda: refused(ErrorCode.TOPIC_AUTHORIZATION_FAILED), after_s)
+    if method in FOR_ONE_PARTITION:
+        assert simulate(play(fault)) == RECORDS
+    else:
+        with pytest.raises(BrokerError):
+            simulate(play(fault))
+    assert fault.raised

@@ -1,12 +1,10 @@
 """Nodes that `ottla local up` forks are as independent of it as separately started programs."""
 
-import asyncio
 import os
 import random
 import select
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +12,6 @@ import pytest
 
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
-from ottla.local.forking import can_fork
 from ottla.local.ports import free_base_port
 from tests.timeouts import LIMIT_S
 
@@ -77,16 +74,23 @@ def test_a_node_that_cannot_start_says_why(folder: Path) -> None:
     assert "listeners" in up.stderr.partition("node1.log")[2]
 
 
-def test_no_process_is_forked_that_has_an_event_loop_or_threads() -> None:
-    async def in_a_loop() -> bool:
-        return can_fork()
+ASK_CAN_FORK = """
+import asyncio, threading
+from ottla.local.forking import can_fork
 
-    assert not asyncio.run(in_a_loop())
-    ended = threading.Event()
-    thread = threading.Thread(target=ended.wait)
-    thread.start()
-    try:
-        assert not can_fork()
-    finally:
-        ended.set()
-        thread.join()
+async def in_a_loop():
+    return can_fork()
+
+print("at first", can_fork())
+print("in a loop", asyncio.run(in_a_loop()))
+threading.Thread(target=threading.Event().wait, daemon=True).start()
+print("with a thread", can_fork())
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="nodes are forked on Linux only")
+def test_no_process_is_forked_that_has_an_event_loop_or_threads() -> None:
+    """This needs a new process, because the process of the tests already has threads."""
+    command = [sys.executable, "-c", ASK_CAN_FORK]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=LIMIT_S, check=False)
+    assert done.stdout.splitlines() == ["at first True", "in a loop False", "with a thread False"], done.stderr

@@ -5,10 +5,9 @@ import pytest
 from ottla.cluster.groups.classic.group import ClassicGroupState
 from ottla.cluster.groups.records.group_record import encode_value
 from ottla.errors import ErrorCode, OttlaError
-from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, write
 from ottla.wire.messages.join_group import JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupResponse
-from tests.cluster.groups.lab import GROUP, REBALANCE_MS, SESSION_MS, Lab
+from tests.cluster.groups.lab import GROUP, REBALANCE_MS, SESSION_MS, Lab, subscription
 
 
 def refused(lab: Lab, pending_reply: int) -> ErrorCode:
@@ -237,11 +236,6 @@ def test_a_static_member_comes_back_under_a_new_id_and_nobody_rebalances() -> No
     assert lab.answers[lab.sync(back.member_id, 1)].assignment == b"mine"
     assert refused(lab, lab.heartbeat(old, 1, "one")) == ErrorCode.FENCED_INSTANCE_ID
     assert refused(lab, lab.commit(5, old, 1)) == ErrorCode.UNKNOWN_MEMBER_ID
-
-
-def subscription(*topics: str, generation: int = -1) -> bytes:
-    """A consumer's subscription, with its last generation if any."""
-    return write(ConsumerProtocolSubscription(topics=topics, generation_id=generation), 2)
 
 
 def test_a_restarted_member_rebalances_only_for_changed_topics_or_protocols() -> None:

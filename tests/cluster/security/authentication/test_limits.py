@@ -134,7 +134,9 @@ def test_a_burst_of_guesses_does_not_keep_its_places_in_the_queue() -> None:
     async def run() -> None:
         lab, now = LoginsLab(SaslSettings(("PLAIN",))), asyncio.get_running_loop().time
         began_s = now()
-        await asyncio.gather(*(attempt_s(lab, "10.0.0.1", fails=True) for _ in range(256)), return_exceptions=True)
+        guesses = [attempt_s(lab, "10.0.0.1", fails=True) for _ in range(256)]
+        ends = await asyncio.gather(*guesses, return_exceptions=True)
+        assert {type(each) for each in ends} == {float, LoginUnavailableError}
         assert now() - began_s < 2
 
     simulate(run())

@@ -166,9 +166,10 @@ class Program {
     const [{ offset }] = await this.admin.fetchTopicOffsetsByTimestamp(topic, FIRST_MS + 50 * STEP_MS - 1);
     assert.equal(offset, "50");
     await this.reading(topic, `${topic}-reader`, async (found, consumer) => {
-      await until("the first records", () => found.length > 0);
+      await until("all records", () => found.length >= 200);
       consumer.seek({ topic, partition: 0, offset: "150" });
-      await until("offset 150 anew", () => found.filter((each) => each.offset === "199").length > 0);
+      await until("a record after the seek", () => found.length > 200);
+      assert.equal(found[200].offset, "150");
     });
   }
 

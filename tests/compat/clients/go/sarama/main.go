@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -221,10 +222,11 @@ func (m *member) ConsumeClaim(session sarama.ConsumerGroupSession, claim sarama.
 	}
 }
 
-func (m *member) look() (owned, read int) {
+// state returns the number of the member's partitions, and a copy of the values that it has read.
+func (m *member) state() (owned int, values map[string]bool) {
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
-	return m.owned, len(m.values)
+	return m.owned, maps.Clone(m.values)
 }
 
 func (p *program) Group() error {
@@ -244,17 +246,18 @@ func (p *program) Group() error {
 		return err
 	}
 	err = checks.Until("two each", func() (bool, error) {
-		one, _ := first.look()
-		other, _ := second.look()
+		one, _ := first.state()
+		other, _ := second.state()
 		return one == 2 && other == 2, nil
 	})
 	if err != nil {
 		return err
 	}
 	err = checks.Until("all read", func() (bool, error) {
-		_, some := first.look()
-		_, others := second.look()
-		return some+others >= 200, nil
+		_, some := first.state()
+		_, others := second.state()
+		maps.Copy(some, others)
+		return len(some) == 200, nil
 	})
 	if err != nil {
 		return err
@@ -263,7 +266,7 @@ func (p *program) Group() error {
 		return err
 	}
 	err = checks.Until("all for who is left", func() (bool, error) {
-		owned, _ := first.look()
+		owned, _ := first.state()
 		return owned == checks.Partitions, nil
 	})
 	return errors.Join(err, first.leave())
@@ -430,7 +433,7 @@ func (p *program) Groups() error {
 		return err
 	}
 	err = checks.Until("it is a member", func() (bool, error) {
-		owned, _ := present.look()
+		owned, _ := present.state()
 		return owned == 1, nil
 	})
 	if err != nil {
