@@ -83,9 +83,7 @@ def test_a_bad_value_is_named_with_its_key_and_origin(tmp_path: Path, port: int)
 
 
 def test_a_port_in_use_is_reported_with_a_remedy(tmp_path: Path, port: int) -> None:
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", port))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", port)):
         done = _server(*_settings(tmp_path, port))
     assert done.returncode == 1
     assert f"127.0.0.1:{port}" in done.stderr

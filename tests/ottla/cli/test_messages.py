@@ -55,9 +55,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
 @pytest.mark.extended
 def test_a_listener_of_another_protocol_is_reported() -> None:
     """The listener accepts the connection and replies with HTTP/1.1 instead of gRPC."""
-    with socket.socket() as other:
-        other.bind(("127.0.0.1", 0))
-        other.listen()
+    with socket.create_server(("127.0.0.1", 0)) as other:
         other.settimeout(LIMIT_S)
         address = f"127.0.0.1:{other.getsockname()[1]}"
         words = [sys.executable, "-m", "ottla", "topics", "list", "--bootstrap", address]
@@ -96,9 +94,7 @@ def test_settings_of_new_clusters_are_not_ignored_for_old_ones(tmp_path: Path, f
 
 def test_a_port_in_use_is_told_before_anything_is_made(tmp_path: Path, free: str) -> None:
     folder = tmp_path / "cluster"
-    with socket.socket() as taken:
-        taken.bind(("127.0.0.1", int(free) + 101))
-        taken.listen()
+    with socket.create_server(("127.0.0.1", int(free) + 101)):
         done = ottla(*("local", "up", "--dir", str(folder), "--nodes", "1", "--base-port", free))
     assert done.returncode == 1
     assert f"port {int(free) + 101} of node 1 is in use" in done.stderr
