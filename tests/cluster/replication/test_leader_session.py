@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -61,6 +62,30 @@ def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() 
         await here.send(encode(FollowerFrame(appended_bytes=1_000_000)))
         await asyncio.sleep(1.0)
         assert sent < there.bytes <= most + 1_000_000
+        serving.cancel()
+        await asyncio.wait([serving])
+
+    simulate(run())
+
+
+def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This test counts rounds of the loop, because polling would stop the virtual clock."""
+
+    async def run() -> None:
+        leader = replica(1)
+        lead(leader, 1)
+        for _ in range(40):
+            append(leader, b"x" * 200_000)
+        there, here = pipes()
+        session = LeaderSession(there, Led(leader), SetClock(), quota())
+        next_frame = Mock(wraps=session._next_frame)
+        monkeypatch.setattr(session, "_next_frame", next_frame)
+        serving = asyncio.get_running_loop().create_task(session.serve_follower())
+        await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
+        for _ in range(1000):
+            await asyncio.sleep(0)
+        assert there.bytes >= frames.WINDOW_BYTES
+        assert next_frame.call_count <= 40
         serving.cancel()
         await asyncio.wait([serving])
 
