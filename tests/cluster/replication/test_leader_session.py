@@ -24,6 +24,14 @@ def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0
     return Subscribe(number, TOPIC_ID, index, epoch, offset, -1, offset)
 
 
+def leader_with_8_mb() -> Partition:
+    leader = replica(1)
+    lead(leader, 1)
+    for _ in range(40):
+        append(leader, b"x" * 200_000)
+    return leader
+
+
 def test_a_caught_up_follower_is_reported() -> None:
     """This is the first step of joining the ISR."""
 
@@ -46,12 +54,8 @@ def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() 
     """A5: the data in flight is bounded in bytes, however large the log is."""
 
     async def run() -> None:
-        leader = replica(1)
-        lead(leader, 1)
-        for _ in range(40):
-            append(leader, b"x" * 200_000)
         there, here = pipes()
-        session = LeaderSession(there, Led(leader), SetClock(), quota())
+        session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
         serving = asyncio.get_running_loop().create_task(session.serve_follower())
         await here.send(encode(FollowerFrame(broker_epoch=20)))
         await here.send(encode(FollowerFrame([subscription(1)])))
@@ -72,12 +76,8 @@ def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: pytest.
     """This test counts rounds of the loop, because polling would stop the virtual clock."""
 
     async def run() -> None:
-        leader = replica(1)
-        lead(leader, 1)
-        for _ in range(40):
-            append(leader, b"x" * 200_000)
         there, here = pipes()
-        session = LeaderSession(there, Led(leader), SetClock(), quota())
+        session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
         next_frame = Mock(wraps=session._next_frame)
         monkeypatch.setattr(session, "_next_frame", next_frame)
         serving = asyncio.get_running_loop().create_task(session.serve_follower())
