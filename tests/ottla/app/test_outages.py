@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla import App, Exponential, Message, Retry
+from ottla import App, AppError, Exponential, Message, Retry
 from ottla.client.errors import BrokerError, DeliveryTimeoutError, NoBrokerError
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
@@ -111,6 +111,10 @@ OUTAGES: list[Callable[[], BaseException]] = [
     TimeoutError,
     asyncio.CancelledError,
 ]
+REFUSALS: list[Callable[[], BaseException]] = [
+    lambda: AppError("wrong"),
+    lambda: refused(ErrorCode.TOPIC_AUTHORIZATION_FAILED),
+]
 BUGS: list[Callable[[], BaseException]] = [
     lambda: RuntimeError("a bug"),
     lambda: ExceptionGroup("several", [KeyError("a bug"), TimeoutError()]),
@@ -168,12 +172,15 @@ def test_a_bug_ends_the_app_and_is_raised(method: str, after_s: float) -> None:
 
 @pytest.mark.parametrize(("after_s", "method"), FAULTS)
 @pytest.mark.extended
-def test_a_missing_right_ends_the_app_unless_it_concerns_one_partition(method: str, after_s: float) -> None:
+def test_a_refusal_ends_the_app_unless_it_concerns_one_partition(method: str, after_s: float) -> None:
     """The work on one partition is retried, so that the work on the others continues."""
-    fault = Fault(method, lambda: refused(ErrorCode.TOPIC_AUTHORIZATION_FAILED), after_s)
-    if method in FOR_ONE_PARTITION:
-        assert simulate(play(fault)) == RECORDS
-    else:
-        with pytest.raises(BrokerError):
-            simulate(play(fault))
-    assert fault.raised
+    for error in REFUSALS:
+        fault = Fault(method, error, after_s)
+        # The periodic commit is for all partitions, and an AppError there ends the app.
+        ends_commits = (after_s, method) == (1.0, "SimMember.commit") and isinstance(error(), AppError)
+        if method in FOR_ONE_PARTITION and not ends_commits:
+            assert simulate(play(fault)) == RECORDS, f"{method} raises {error()!r}"
+        else:
+            with pytest.raises(type(error())):
+                simulate(play(fault))
+        assert fault.raised
