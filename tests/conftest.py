@@ -32,8 +32,9 @@ def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add the options that let a second run skip the tests that passed in the first."""
+    """Add the options that select tests."""
     group = parser.getgroup("ottla's own tests")
+    group.addoption("--nightly", action="store_true", help="also run the tests that are marked `nightly`")
     group.addoption("--write-passed", type=Path, help="write the names of the tests that pass")
     group.addoption("--skip-passed", type=Path, help="leave out the tests that this file names")
 
@@ -72,7 +73,9 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect the tests that have passed. A `sampled` test ran only some of its histories, so it runs again."""
+    """Deselect nightly tests, and tests that have passed. A `sampled` test ran only some histories, so it runs again."""
+    if not config.getoption("nightly"):
+        _deselect(config, items, [item for item in items if item.get_closest_marker("nightly")])
     if file := config.getoption("skip_passed"):
         passed = set(file.read_text(encoding="utf-8").splitlines())
         done = [each for each in items if each.nodeid in passed and each.get_closest_marker("sampled") is None]
