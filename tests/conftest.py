@@ -73,7 +73,7 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect nightly tests, and tests that have passed. A `sampled` test ran only some histories, so it runs again."""
+    """Deselect nightly tests, and those that have passed. A `sampled` test ran only a sample, so it runs again."""
     if not config.getoption("nightly"):
         _deselect(config, items, [item for item in items if item.get_closest_marker("nightly")])
     if file := config.getoption("skip_passed"):
