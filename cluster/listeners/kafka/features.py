@@ -8,6 +8,9 @@ from ottla.wire.messages.api_versions import FinalizedFeatureKey, SupportedFeatu
 
 GROUP_VERSION = 1
 """The level with KIP-848 groups."""
+LEVEL_ZERO_FROM_VERSION = 4
+"""Java clients 3.3 to 3.7 reject a response with a supported feature that begins at level 0. Like Kafka, Ottla omits
+such features from the versions of ApiVersions that these clients send (KAFKA-17492)."""
 
 
 class Features(NamedTuple):
@@ -21,15 +24,17 @@ class Features(NamedTuple):
     finalized: tuple[FinalizedFeatureKey, ...]
 
 
-def features(image: MetadataImage) -> Features:
+def features(image: MetadataImage, api_version: int) -> Features:
     """Return the features of this broker and the finalized ones of the cluster. `metadata.version` is Ottla's metadata
     level, not Kafka's.
     """
     level = image.metadata_level
-    supported = (
+    supported: tuple[SupportedFeatureKey, ...] = (
         SupportedFeatureKey(name="group.version", max_version=GROUP_VERSION),
         SupportedFeatureKey(name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL),
     )
+    if api_version < LEVEL_ZERO_FROM_VERSION:
+        supported = tuple(feature for feature in supported if feature.min_version > 0)
     if not level:
         # There is no metadata from a controller yet.
         return Features(supported, -1, ())

@@ -215,15 +215,21 @@ def test_offset_fetch_validates_the_member_and_its_epoch(member: str | None, epo
 
 
 def test_features_are_announced_once_there_was_a_controller() -> None:
-    found = features(ListenerUnderTest().image)
+    found = features(ListenerUnderTest().image, 4)
     assert found.epoch == IMAGE_OFFSET
     assert {each.name: each.max_version_level for each in found.finalized} == {
         "group.version": 1,
         "metadata.version": 1,
     }
     assert {each.name for each in found.supported} == {"group.version", "metadata.version"}
-    assert features(EMPTY_IMAGE).finalized == ()
-    assert features(EMPTY_IMAGE).epoch == -1
+    assert features(EMPTY_IMAGE, 4).finalized == ()
+    assert features(EMPTY_IMAGE, 4).epoch == -1
+
+
+def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> None:
+    announced = features(ListenerUnderTest().image, 3)
+    assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 1)]
+    assert {feature.name for feature in announced.finalized} == {"group.version", "metadata.version"}
 
 
 def test_members_get_only_expected_errors_while_groups_load() -> None:

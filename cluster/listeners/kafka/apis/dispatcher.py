@@ -131,7 +131,7 @@ class ApiDispatcher:
             request = decode(ApiVersionsRequest, header.api_version, flexible, frame[header.body_at :])
             software = ClientSoftware(request.client_software_name, request.client_software_version)
         keys = ADVERTISED if known else {ApiKey.API_VERSIONS: (first, last)}
-        levels = features(self._metadata.image)
+        levels = features(self._metadata.image, header.api_version)
         response = ApiVersionsResponse(
             supported_features=levels.supported,
             finalized_features_epoch=levels.epoch,
