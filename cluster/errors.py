@@ -62,6 +62,16 @@ class NotEnoughReplicasError(OttlaError):
     retriable = True
 
 
+class EarlierBatchFailedError(OttlaError):
+    """An idempotent producer's batch was not appended, because the batch before it got a retriable error.
+
+    Kafka has no code for this. After this one, clients retry their batches unchanged and in order.
+    """
+
+    code = ErrorCode.NOT_ENOUGH_REPLICAS
+    retriable = True
+
+
 class ReplicasTimedOutError(OttlaError):
     """The records were appended, but the in-sync replicas did not acknowledge them in time. They may still be
     committed.

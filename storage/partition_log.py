@@ -139,10 +139,6 @@ class PartitionLog:
         """Return the producers that a copy of the log needs if it begins at `offset`."""
         return self._state.producers.before(offset)
 
-    def forget_doubts(self) -> None:
-        """Let unknown producers wait for a retry once more, as ProducerStates.forget_doubts describes."""
-        self._state.producers.forget_doubts()
-
     # Appends and reads.
 
     def append_as_leader(self, batches: Buffer | ValidatedBatches, leader_epoch: int, now_ms: int) -> AppendInfo:

@@ -15,7 +15,6 @@ from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerErro
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
-from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.waiting import fail
 from ottla.records import stream
@@ -167,25 +166,25 @@ class Partition:
         self.role = FollowerState(leader_id, leader_epoch, self.role.high_watermark)
         self.on_commit.run()
 
+    def require_writable(self, *, acks_all: bool) -> LeaderState:
+        """Return the leader's state if it accepts appends now.
+
+        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
+        """
+        state = self.leader()
+        if acks_all and not state.has_enough_replicas:
+            raise NotEnoughReplicasError(
+                f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
+                f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
+            )
+        self._guard.require_room(self.name)
+        return state
+
     def append_as_leader(
         self, batches: Buffer | ValidatedBatches, *, acks_all: bool, now_wall_ms: int, now_ms: int
     ) -> Appended:
-        """Check and append in one step.
-
-        Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError and the log's errors.
-        """
-        state = self.leader()
-        try:
-            if acks_all and not state.has_enough_replicas:
-                raise NotEnoughReplicasError(
-                    f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
-                    f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
-                )
-            self._guard.require_room(self.name)
-        except OttlaError:
-            # The producer will retry this batch; batches sent after it must not be accepted first.
-            self.log.forget_doubts()
-            raise
+        """Check and append in one step. Raises the errors of `require_writable` and of the log."""
+        state = self.require_writable(acks_all=acks_all)
         end_before = self.log.log_end_offset
         state.caught_up_when_appending(end_before, now_ms)
         try:

@@ -17,10 +17,11 @@ import msgspec
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.errors import InvalidRequiredAcksError, ReplicasTimedOutError
+from ottla.cluster.errors import EarlierBatchFailedError, InvalidRequiredAcksError, ReplicasTimedOutError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Appended, Partition
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, sequence_range
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog
@@ -47,7 +48,8 @@ class PartitionBatches(NamedTuple):
 
 class Produced(msgspec.Struct):
     """The outcome for one partition's batches. done: completes when the records are committed; None if there is nothing
-    to wait for. duplicate: the batches had been appended before. The last three fields are for `SlowRequestLog`.
+    to wait for. duplicate: the batches had been appended before. on_failure: called when they get a retriable error.
+    The last three fields are for `SlowRequestLog`.
     """
 
     topic: str
@@ -59,9 +61,16 @@ class Produced(msgspec.Struct):
     name: str = ""
     done: "asyncio.Future[None] | None" = None
     duplicate: bool = False
+    on_failure: Callable[[], None] | None = None
     began_ns: int = 0
     appended_ns: int = 0
     sync: SyncRound | None = None
+
+    def set_error(self, error: OttlaError) -> None:
+        """Let the batches fail, before or after their append."""
+        self.error, self.base_offset = error, -1
+        if error.retriable and self.on_failure is not None:
+            self.on_failure()
 
 
 def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> list[Produced]:
@@ -79,6 +88,7 @@ class ProduceService:
         """Runs with the error when a partition's batches are not appended."""
         self.slow_requests = SlowRequestLog()
         self.traffic = traffic or TrafficCounters()
+        self._failed_batches = FailedBatches()
         self._find = partitions.find
         self._find_pending = partitions.find_pending
         self._pending_logs = partitions.pending_logs
@@ -86,9 +96,14 @@ class ProduceService:
         self._now_ms = clock.now_ms
         self._now_wall_ms = clock.wall_ms
 
-    def append_records(self, caller: Caller, requests: Sequence[PartitionBatches], acks: int) -> list[Produced]:
-        """Append each partition's batches. Errors are returned in the results, not raised."""
-        return [self._append_to_partition(caller, each, acks) for each in requests]
+    def append_records(
+        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int, connection_id: int = NO_CONNECTION
+    ) -> list[Produced]:
+        """Append each partition's batches. Errors are returned in the results, not raised.
+
+        connection_id: from `new_connection_id`, if the client may send requests before earlier ones are answered.
+        """
+        return [self._append_to_partition(caller, request, acks, connection_id) for request in requests]
 
     def needs_steps(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
         """Whether the request needs `append_records_in_steps`: for many partitions, for batches that take long to
@@ -101,7 +116,7 @@ class ProduceService:
         )
 
     async def append_records_in_steps(
-        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int
+        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int, connection_id: int = NO_CONNECTION
     ) -> list[Produced]:
         """Append like `append_records`, but validate in a thread and yield to the event loop. The client's next request
         must not begin before this returns.
@@ -117,7 +132,7 @@ class ProduceService:
             except OttlaError as error:
                 results.append(self._refused(Produced(each.topic, each.partition), error))
             else:
-                results.append(self._append_to_partition(caller, each, acks, found))
+                results.append(self._append_to_partition(caller, each, acks, connection_id, found))
             await yield_budget.pause()
         return results
 
@@ -144,7 +159,12 @@ class ProduceService:
         return partial(validate_batches, request.batches, config, now_ms)
 
     def _append_to_partition(
-        self, caller: Caller, request: PartitionBatches, acks: int, found: ValidatedBatches | None = None
+        self,
+        caller: Caller,
+        request: PartitionBatches,
+        acks: int,
+        connection_id: int,
+        validated: ValidatedBatches | None = None,
     ) -> Produced:
         produced = Produced(request.topic, request.partition)
         if acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
@@ -152,10 +172,21 @@ class ProduceService:
             produced.error = InvalidRequiredAcksError(reason)
             return produced
         produced.began_ns = perf_counter_ns()
+        follows_failure = False
+        if sequences := sequence_range(connection_id, *request):
+            follows_failure = self._failed_batches.follows_failure(sequences)
+            produced.on_failure = partial(self._failed_batches.note_failure, sequences)
         try:
             partition = self.partition(caller, request)
+            if follows_failure:
+                # If the cause of that failure lasts, its error tells the client more.
+                partition.require_writable(acks_all=acks == ACKS_ALL)
+                raise EarlierBatchFailedError(
+                    f"{partition.name}: the producer's previous batch has failed, so this one was not appended; "
+                    f"send both again, in order"
+                )
             appended: Appended = partition.append_as_leader(
-                request.batches if found is None else found,
+                request.batches if validated is None else validated,
                 acks_all=acks == ACKS_ALL,
                 now_wall_ms=self._now_wall_ms(),
                 now_ms=self._now_ms(),
@@ -183,7 +214,7 @@ class ProduceService:
         return self._find(caller, "Produce", request.topic, request.partition)
 
     def _refused(self, produced: Produced, error: OttlaError) -> Produced:
-        produced.error = error
+        produced.set_error(error)
         counters = self.traffic.refused(produced.topic)
         counters.produces += 1
         counters.failed_produces += 1
@@ -251,17 +282,16 @@ def _settle(produced: Produced, waited_s: float, traffic: TrafficCounters | None
     assert done is not None
     if not done.done():
         done.cancel()
-        produced.error = ReplicasTimedOutError(
+        error: BaseException | None = ReplicasTimedOutError(
             f"{produced.name}: the in-sync replicas did not confirm within {waited_s:.1f} s; the records may still be "
             f"committed, an idempotent producer can safely send them again"
         )
     else:
         error = done.exception()
-        if error is None:
-            return
-        if not isinstance(error, OttlaError):
-            raise error
-        produced.error = error
-    produced.base_offset = -1
+    if error is None:
+        return
+    if not isinstance(error, OttlaError):
+        raise error
+    produced.set_error(error)
     if traffic is not None:
-        traffic.errors[produced.error.code] += 1
+        traffic.errors[error.code] += 1

@@ -135,12 +135,6 @@ class ProducerStates:
             "of it: the batch is accepted when it is sent again"
         )
 
-    def forget_doubts(self) -> None:
-        """Forget which unknown producers were refused once. Called after batches were refused before their producers
-        were checked: later batches must then wait once more.
-        """
-        self._doubts.clear()
-
     def update(self, header: BatchHeader, base_offset: int, now_ms: int) -> None:
         """Record a batch that is in the log at `base_offset`. This never validates: the log is right."""
         if header.producer_id < 0 or header.is_control or header.base_sequence < 0:

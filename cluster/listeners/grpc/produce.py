@@ -16,6 +16,7 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory, StreamMemory
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.failed_batches import NO_CONNECTION, new_connection_id
 from ottla.cluster.services.produce import (
     ACKS_ALL,
     ACKS_LEADER,
@@ -93,8 +94,10 @@ class GrpcProduce:
         if session.refusal is not None:
             await abort(context, session.refusal)
 
-    async def append_request(self, caller: Caller, request: pb.ProduceRequest) -> list[Produced]:
-        """Append the records without waiting for replicas."""
+    async def append_request(
+        self, caller: Caller, request: pb.ProduceRequest, connection_id: int = NO_CONNECTION
+    ) -> list[Produced]:
+        """Append the records without waiting for replicas. connection_id: that of the request's stream."""
         parts, refused = [], {}
         for index, (each, batches) in enumerate(zip(request.partitions, await self.packed(request), strict=True)):
             if isinstance(batches, OttlaError):
@@ -103,9 +106,9 @@ class GrpcProduce:
                 parts.append(PartitionBatches(each.topic, each.partition, batches))
         acks = _ACKS.get(request.acks, int(request.acks))
         if self._handler.needs_steps(caller, parts):
-            results = await self._handler.append_records_in_steps(caller, parts, acks)
+            results = await self._handler.append_records_in_steps(caller, parts, acks, connection_id)
         else:
-            results = self._handler.append_records(caller, parts, acks)
+            results = self._handler.append_records(caller, parts, acks, connection_id)
         return merge_rejected(results, refused)
 
     async def packed(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
@@ -143,6 +146,7 @@ class _StreamSession:
         context: "grpc.aio.ServicerContext[pb.StreamProduceRequest, pb.StreamProduceResponse]",
         memory: StreamMemory,
     ) -> None:
+        self._id = new_connection_id()
         self._produce = produce
         self._caller = caller
         self._context = context
@@ -169,7 +173,7 @@ class _StreamSession:
             began_ns = perf_counter_ns()
             size = message.ByteSize()
             self._in_flight.count_request(size)
-            results = await self._produce.append_request(self._caller, message.request)
+            results = await self._produce.append_request(self._caller, message.request, self._id)
             if any(each.done is not None for each in results):
                 tasks.create_task(self._finish(message, results, size, began_ns))
             else:

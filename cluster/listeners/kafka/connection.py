@@ -22,6 +22,7 @@ from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
+from ottla.cluster.services.failed_batches import new_connection_id
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 from ottla.records.buffer import Buffer
@@ -109,6 +110,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         "_fetch_due_s",
         "_frames",
         "_held",
+        "_id",
         "_listener",
         "_muted",
         "_paced",
@@ -130,6 +132,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def __init__(self, listener: ListenerContext) -> None:
         self._listener = listener
+        self._id = new_connection_id()
         self._frames = FrameAssembler(listener.scratch, listener.max_request_bytes)
         self._transport: asyncio.Transport | None = None
         self._queued: deque[memoryview] | None = None
@@ -380,7 +383,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _client(self, header: RequestHeader) -> Client:
         if header.client_id != self.caller.client_id:
             self.caller = self.caller._replace(client_id=header.client_id)
-        return Client(self.caller, header.api_version, self, self._received_ns)
+        return Client(self.caller, header.api_version, self, self._received_ns, self._id)
 
     def _repeat_idle_poll(self, frame: memoryview) -> bool:
         """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""

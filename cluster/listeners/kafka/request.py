@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 from ottla.cluster.event_loop.yield_budget import A_PIECE, clear_in_pieces
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.failed_batches import NO_CONNECTION
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
@@ -36,13 +37,15 @@ class Connection(Protocol):
 class Client(NamedTuple):
     """The sender of a request, with the protocol version and the connection.
 
-    received_ns: when the request was read, from `perf_counter_ns`; 0 if that is unknown.
+    received_ns: when the request was read, from `perf_counter_ns`; 0 if that is unknown. connection_id: as for
+    `ProduceService.append_records`.
     """
 
     caller: Caller
     api_version: int
     connection: Connection | None = None
     received_ns: int = 0
+    connection_id: int = NO_CONNECTION
 
 
 class ResponseSlot(Protocol):

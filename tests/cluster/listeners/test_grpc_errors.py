@@ -35,6 +35,7 @@ TABLE = {
     "BatchTooLargeError": (10, False, CODE.INVALID_ARGUMENT),
     "InternalTopicError": (17, False, CODE.INVALID_ARGUMENT),
     "NotEnoughReplicasError": (19, True, CODE.UNAVAILABLE),
+    "EarlierBatchFailedError": (19, True, CODE.UNAVAILABLE),
     "UnfamiliarProducerError": (19, True, CODE.UNAVAILABLE),
     "InvalidRequiredAcksError": (21, False, CODE.INVALID_ARGUMENT),
     "InvalidTimestampError": (32, False, CODE.INVALID_ARGUMENT),

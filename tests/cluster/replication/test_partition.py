@@ -11,7 +11,6 @@ from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.lab.loop import simulate
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError
-from ottla.storage.producers.errors import UnfamiliarProducerError
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
 
@@ -257,17 +256,3 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
     assert partition.read_to_high_watermark(0, 1 << 20).next_offset == 1
     guard.check_free_space()
     assert put(partition, batch()).base_offset == 1
-
-
-def test_a_batch_rejected_for_too_few_replicas_is_not_overtaken() -> None:
-    """A new producer has two batches in flight while the ISR shrinks and grows again."""
-    partition = replica(1)
-    lead(partition, 1, isr=(1,))
-    first, second = (batch(producer_id=7, base_sequence=number) for number in (0, 1))
-    for _ in range(2):
-        with pytest.raises(NotEnoughReplicasError):
-            put(partition, first)
-        with pytest.raises(UnfamiliarProducerError):
-            put(partition, second, acks_all=False)
-    assert put(partition, first, acks_all=False).base_offset == 0
-    assert put(partition, second, acks_all=False).base_offset == 1

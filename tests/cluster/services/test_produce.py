@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.errors import (
+    EarlierBatchFailedError,
     InternalTopicError,
     NotEnoughReplicasError,
     NotLeaderOrFollowerError,
@@ -13,6 +14,7 @@ from ottla.cluster.errors import (
     UnknownTopicOrPartitionError,
 )
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.services import failed_batches
 from ottla.cluster.services.internal_topics import INTERNAL_TOPICS
 from ottla.cluster.services.produce import (
     ACKS_ALL,
@@ -35,7 +37,7 @@ from tests.callers import ANYBODY
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.cluster.served import Served
-from tests.storage.batches import batch
+from tests.storage.batches import batch, values_of
 
 
 def handler(*partitions: Partition) -> ProduceService:
@@ -54,8 +56,8 @@ def leading(*, alone: bool = False) -> Partition:
     return partition
 
 
-def send(to: ProduceService, data: bytes, acks: int = ACKS_ALL, *, topic: str = "t") -> Produced:
-    return to.append_records(ANYBODY, [PartitionBatches(topic, 0, data)], acks)[0]
+def send(to: ProduceService, data: bytes, acks: int = ACKS_ALL, *, topic: str = "t", connection: int = 1) -> Produced:
+    return to.append_records(ANYBODY, [PartitionBatches(topic, 0, data)], acks, connection)[0]
 
 
 def sequenced(number: int) -> bytes:
@@ -99,6 +101,81 @@ def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
         assert send(produce, sequenced(1)).base_offset == 1
 
     simulate(run())
+
+
+class LapsingLeader:
+    """The only replica of a partition, on a broker whose lease lapses."""
+
+    def __init__(self) -> None:
+        self.partition = leading(alone=True)
+        self._has_lease = True
+        self.produce = ProduceService(Served(self._serve), SetClock())
+
+    def _serve(self, _topic: str, _index: int) -> Partition:
+        if not self._has_lease:
+            raise NotLeaderOrFollowerError("the lease has expired")
+        return self.partition
+
+    def error_of(self, sequence: int, *, has_lease: bool = True, connection: int = 1) -> type[object] | None:
+        self._has_lease = has_lease
+        error = send(self.produce, sequenced(sequence), ACKS_LEADER, connection=connection).error
+        return None if error is None else type(error)
+
+
+@pytest.mark.parametrize("first", [0, 1], ids=["a new producer", "a known producer"])
+def test_batches_after_a_refused_one_wait_for_it_however_often_the_lease_lapses(first: int) -> None:
+    leader = LapsingLeader()
+    assert not any(leader.error_of(sequence) for sequence in range(first))
+    for _ in range(3):
+        assert leader.error_of(first, has_lease=False) is NotLeaderOrFollowerError
+        assert leader.error_of(first + 1) is leader.error_of(first + 2) is EarlierBatchFailedError
+    assert not any(leader.error_of(sequence) for sequence in range(first, 5))
+    assert values_of(leader.partition.log) == [b"0", b"1", b"2", b"3", b"4"]
+
+
+def test_the_requests_of_an_abandoned_connection_do_not_expose_a_gap_on_the_new_one() -> None:
+    leader = LapsingLeader()
+    leader.error_of(0)
+    for connection in (1, 2):
+        leader.error_of(1, has_lease=False, connection=connection)
+    assert leader.error_of(2, connection=1) is leader.error_of(2, connection=2) is EarlierBatchFailedError
+
+
+def test_a_producer_that_gives_up_a_refused_batch_learns_of_the_gap() -> None:
+    leader = LapsingLeader()
+    leader.error_of(0)
+    leader.error_of(1, has_lease=False)
+    assert [leader.error_of(2), leader.error_of(2)] == [EarlierBatchFailedError, OutOfOrderSequenceError]
+
+
+def test_a_broker_remembers_a_limited_number_of_failed_batches(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(failed_batches, "FAILED_MAX", 2)
+    leader = LapsingLeader()
+    leader.error_of(0)
+    for connection in (1, 2, 3):
+        leader.error_of(1, has_lease=False, connection=connection)
+    assert leader.error_of(2, connection=1) is OutOfOrderSequenceError
+
+
+def test_a_batch_that_was_truncated_between_two_leaderships_is_not_reported_as_a_gap() -> None:
+    async def run() -> None:
+        partition = leading()
+        produce = handler(partition)
+        results = [send(produce, sequenced(number)) for number in (0, 1)]
+        partition.become_follower(2, 2)
+        await ProduceService.wait_for_replicas(results, 1.0)
+        partition.truncate(1)
+        lead(partition, 3, isr=(1, 2), min_isr=2)
+        assert isinstance(send(produce, sequenced(2)).error, EarlierBatchFailedError)
+
+    simulate(run())
+
+
+def test_a_batch_after_a_refused_one_gets_the_same_error_while_the_cause_lasts() -> None:
+    partition = replica(1)
+    lead(partition, 1, isr=(1,), min_isr=2)
+    produce = handler(partition)
+    assert [type(send(produce, sequenced(number)).error) for number in (0, 1)] == [NotEnoughReplicasError] * 2
 
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER])

@@ -80,7 +80,9 @@ class KafkaProduce:
             call_when_replicated(results, request.timeout_ms / 1000, respond, self._service.traffic)
 
         async def append_records_in_steps() -> None:
-            results = await self._service.append_records_in_steps(client.caller, taken, request.acks)
+            results = await self._service.append_records_in_steps(
+                client.caller, taken, request.acks, client.connection_id
+            )
             respond_when_replicated(merge_rejected(results, refused))
 
         taken, refused = _single_batches(request.partitions, header.api_version)
@@ -88,7 +90,9 @@ class KafkaProduce:
             steps = append_records_in_steps()
             return steps if began_s is None else self._quotas.timed(client.caller, steps)
         respond_when_replicated(
-            merge_rejected(self._service.append_records(client.caller, taken, request.acks), refused)
+            merge_rejected(
+                self._service.append_records(client.caller, taken, request.acks, client.connection_id), refused
+            )
         )
         if began_s is not None:
             self._quotas.charge_request_time(client.caller, real_time.perf_counter() - began_s)

@@ -1,0 +1,74 @@
+"""Keeps a failed batch of an idempotent producer from causing OUT_OF_ORDER_SEQUENCE_NUMBER for the next one. Pure.
+
+A producer sends further batches before it sees the response to the first. If the first is refused for a passing reason,
+such as a lapsed lease, the next one would meet a gap in the sequence. librdkafka then raises its epoch and sends all
+its unacknowledged batches as new ones, including those that are in a log. So the batch that follows a failed one on
+its connection is refused, too, with an error after which clients retry unchanged and in order (docs/decisions, 0049).
+"""
+
+import itertools
+from collections import OrderedDict
+from struct import Struct
+from typing import NamedTuple
+
+from ottla.records.batch import HEADER_BYTES
+from ottla.records.buffer import Buffer
+from ottla.storage.producers.producer_state import advance_sequence
+
+FAILED_MAX = 100_000
+"""The failed batches that a broker remembers, with about 150 bytes each. Beyond it, the oldest are forgotten."""
+NO_CONNECTION = 0
+"""The connection id of requests that have no order, such as unary gRPC calls."""
+
+_PRODUCER_FIELDS = Struct(">qhii")
+"""The end of a batch header: producer id, producer epoch, base sequence and number of records."""
+_PRODUCER_FIELDS_AT = HEADER_BYTES - _PRODUCER_FIELDS.size
+
+new_connection_id = itertools.count(NO_CONNECTION + 1).__next__
+"""Returns an id for a connection or stream whose requests are appended in order."""
+
+
+class SequenceRange(NamedTuple):
+    """Where a batch starts and ends in the sequence of its connection, partition, producer and epoch.
+
+    Both are hashes, so that a client cannot choose their size. A collision costs one retry.
+    """
+
+    start: int
+    end: int
+
+
+def sequence_range(connection_id: int, topic: str, partition: int, batch: Buffer) -> SequenceRange | None:
+    """Return the range of a batch that is not validated yet. None if it has no producer id or no connection."""
+    if connection_id == NO_CONNECTION or len(batch) < HEADER_BYTES:
+        return None
+    producer_id, epoch, sequence, count = _PRODUCER_FIELDS.unpack_from(batch, _PRODUCER_FIELDS_AT)
+    if producer_id < 0:
+        return None
+    producer = connection_id, topic, partition, producer_id, epoch
+    return SequenceRange(hash((producer, sequence)), hash((producer, advance_sequence(sequence, count))))
+
+
+class FailedBatches:
+    """Remembers the batches that got a retriable error and were not sent again."""
+
+    def __init__(self) -> None:
+        self._ends: OrderedDict[int, None] = OrderedDict()
+
+    def note_failure(self, batch: SequenceRange) -> None:
+        """Note that a batch has got a retriable error, before or after it was appended."""
+        self._ends[batch.end] = None
+        if len(self._ends) > FAILED_MAX:
+            self._ends.popitem(last=False)
+
+    def follows_failure(self, batch: SequenceRange) -> bool:
+        """Note that a batch has arrived, and return whether the batch before it has failed.
+
+        Each failure is reported once. A producer that sends this batch again without the failed one has given that one
+        up, so the gap is real.
+        """
+        self._ends.pop(batch.end, None)
+        if batch.start not in self._ends:
+            return False
+        del self._ends[batch.start]
+        return True
