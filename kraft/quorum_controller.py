@@ -177,6 +177,10 @@ class QuorumController:
         """
         return self._elected.is_set()
 
+    def is_only_voter(self) -> bool:
+        """Return whether this node is the active controller, and no other node can become it."""
+        return self.active and list(self._voters()) == [self._node_id]
+
     def peer_unreachable(self, _node_id: int) -> None:
         """Wake the controller after a probe has found a node's process gone."""
         self._wake.set()
@@ -300,6 +304,9 @@ class QuorumController:
         pending = self._pending
         assert pending is not None
         expired = self._leases.expired(self._now_ms())
+        if self._node_id in expired and self.is_only_voter():
+            # Its broker runs in this process and knows every change, so it continues to serve (`BrokerLease.holds`).
+            expired.remove(self._node_id)
         for node_id in dict.fromkeys([*expired, *sorted(self._peers.dead)]):
             broker = pending.brokers.get(node_id)
             if broker is None or broker.fenced:

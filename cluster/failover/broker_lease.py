@@ -1,11 +1,12 @@
 """A broker's registration, lease renewal and controlled shutdown.
 
 A broker whose lease the controller has not confirmed for a session timeout refuses to serve its partitions, because
-another node may lead them by now (bugs.md I7).
+another node may lead them by now (bugs.md I7). The only voter of a quorum is an exception: no other node can elect
+leaders.
 """
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from ottla.callbacks import Callbacks
@@ -50,6 +51,8 @@ class BrokerLease:
         """Runs with the new value of `in_service`."""
         self.on_registration: Callbacks[()] = Callbacks()
         """Runs when the broker has a new broker epoch."""
+        self.is_only_voter: Callable[[], bool] = lambda: False
+        """Returns whether this node is the active controller of a quorum without other voters."""
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata
@@ -89,14 +92,17 @@ class BrokerLease:
     def holds(self) -> bool:
         """Return whether the controller has confirmed this broker within the session timeout.
 
-        If this node was the controller itself, the lease ends before its successor can fence it.
+        If this node was the controller itself, the lease ends before its successor can fence it. The lease of the only
+        voter outlasts a stall of its process, unless it has asked to be fenced.
         """
-        return self._now_ms() <= self._end_ms
+        if self._now_ms() <= self._end_ms:
+            return True
+        return self._held and not self._wants_fence and self.is_only_voter()
 
     @property
     def left_ms(self) -> int:
-        """Return how long the lease lasts unless it is renewed."""
-        return max(self._end_ms - self._now_ms(), 0)
+        """Return how long the lease lasts at least, unless it is renewed; 0 without a lease."""
+        return max(self._end_ms - self._now_ms(), 1) if self.holds else 0
 
     def deposed(self) -> None:
         """Shorten the lease because this node is no longer the controller.
@@ -220,9 +226,9 @@ class BrokerLease:
                 (self.on_begin if self._held else self.on_end).run()
                 self._reckon_service()
             # If the lease was renewed meanwhile, check again when it would have ended.
-            left_s = (self._end_ms + 1 - self._now_ms()) / 1000 if self._held else None
+            left_s = (self._end_ms + 1 - self._now_ms()) / 1000
             with suppress(TimeoutError):
-                async with asyncio.timeout(left_s):
+                async with asyncio.timeout((left_s if left_s > 0 else URGENT_S) if self._held else None):
                     await self._look_at_end.wait()
             self._look_at_end.clear()
 

@@ -356,6 +356,7 @@ class Broker:
     def _connect(self) -> None:
         """Connect events to their handlers. The order matters."""
         self.controller.on_deposed.add(self.lease.deposed)
+        self.lease.is_only_voter = self.controller.is_only_voter
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)
