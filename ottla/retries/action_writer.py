@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Hashable, Sequence
 from typing import NamedTuple
 
 from ottla.concurrency import run_until_first_ends
@@ -73,6 +73,8 @@ class ActionWriter:
         """Why each record was given up, by offset, until its dead letter is written."""
         self._to_write = asyncio.Event()
         self._written_to = -1
+        self._unconfirmed: dict[Hashable, int] = {}
+        """The source offset of each key's last record whose copy was sent to the retry log and is not confirmed."""
         self._refused = RefusedWrites()
         self._writes, self._settled = False, asyncio.Event()
         self._redrives = 0
@@ -178,12 +180,19 @@ class ActionWriter:
         )
 
     async def _confirm(self, sent: list[tuple[RetryAction, Awaitable[int]]]) -> None:
+        # The keys with a refused copy. Their later copies name that one in `after`, so they do not count.
+        incomplete: set[Hashable] = set()
         for act, offset in sent:
             assert not isinstance(act, CollectDeadLetters)
             try:
                 at = await offset
             except OttlaError as error:
                 self._refuse(act, error)
+                if isinstance(act, StoreForRetry):
+                    incomplete.add(self._engine.key_of(act.offset))
+                continue
+            if incomplete and isinstance(act, StoreForRetry) and (key := self._engine.key_of(act.offset)) in incomplete:
+                self._refused.add(key, act)
                 continue
             if isinstance(act, ResolveRetry):
                 self._written_to = at
@@ -198,11 +207,15 @@ class ActionWriter:
             self.release_if_stored(act.offset)
             self._changed.set()
         sent.clear()
+        self._unconfirmed.clear()
 
     async def _send(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters) -> Awaitable[int]:
         match act:
             case StoreForRetry(offset, tries):
                 mark = attempt_mark(RetryRecordType.IN_RETRY_LOG, offset, FROM_SOURCE, tries)
+                key = self._engine.key_of(offset)
+                mark = mark._replace(after=self._unconfirmed.get(key, -1))
+                self._unconfirmed[key] = offset
                 return await self._retry_log.send(mark, self._buffered.by_offset[offset])
             case StoreAttempt(offset, dead_letter, tries, _):
                 return await self._retry_log.send(attempt_mark(RetryRecordType.ATTEMPT, offset, dead_letter, tries))

@@ -54,6 +54,9 @@ class RetryLogRecord(NamedTuple):
     claim: the offset of the claim that it was written under, -1 in a claim. offset: that of the record in the source.
     dead_letter: the dead letter that was redriven. The fields from `excused` on are only written if they differ from
     their defaults; they and `attempts`, `due_ms` and `how` are those of `Attempts`.
+
+    after: the source offset of the key's previous record, if its copy was not acknowledged yet. This copy counts only
+    if that one is in the log, too.
     """
 
     kind: RetryRecordType
@@ -69,6 +72,7 @@ class RetryLogRecord(NamedTuple):
     crashes: int = 0
     proven: int = 0
     reason: str = ""
+    after: int = -1
 
     @property
     def tries(self) -> Attempts:
@@ -85,7 +89,8 @@ class RetryLogRecord(NamedTuple):
 
 
 OPTIONAL = {
-    name: RetryLogRecord._field_defaults[name] for name in ("excused", "failed_ms", "crashes", "proven", "reason")
+    name: RetryLogRecord._field_defaults[name]
+    for name in ("excused", "failed_ms", "crashes", "proven", "reason", "after")
 }
 
 
@@ -126,6 +131,7 @@ def _mark(found: Mapping[str, str]) -> RetryLogRecord:
         int(found.get("crashes", 0)),
         int(found.get("proven", 0)),
         found.get("reason", ""),
+        int(found.get("after", -1)),
     )
 
 

@@ -89,6 +89,9 @@ class RetryLogState:
             each.clear()
 
     def _store_for_retry(self, at: int, key: bytes | None, mark: RetryLogRecord) -> None:
+        if mark.after >= 0 and mark.after not in self._stored_for_retry:
+            # The append before it has failed. If this copy counted, `is_over` would skip the missing record.
+            return
         waiting = self._waiting.get(mark.offset)
         if waiting is None and mark.offset in self._stored_for_retry:
             return

@@ -184,3 +184,40 @@ def test_a_refusal_ends_the_app_unless_it_concerns_one_partition(method: str, af
             with pytest.raises(type(error())):
                 simulate(play(fault))
         assert fault.raised
+
+
+def test_a_record_is_not_skipped_if_only_later_records_of_its_key_reach_the_retry_log(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    send, lost, handled = Process.send, list[NewRecord](), list[int]()
+
+    async def time_out() -> int:
+        raise DeliveryTimeoutError("not acknowledged")
+
+    async def lose_first_copy(process: Process, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
+        if record.value == b"first" and not lost:
+            lost.append(record)
+            return time_out()
+        return await send(process, topic, partition, record)
+
+    async def run() -> None:
+        harness, stopped, app = Harness(1), asyncio.Event(), App("billing")
+        for value in (b"first", b"second", b"last"):
+            harness.partition("orders", 0).append(NewRecord(b"ann", value, ()), 0)
+
+        @app.listen("orders", retry=Retry(backoff=Exponential("1s", "5s"), in_memory=1, outage_timeout="0s"))
+        async def handle(message: Message) -> None:
+            if not lost:
+                raise ConnectionError("away")
+            handled.append(message.offset)
+            if message.value == b"last":
+                stopped.set()
+
+        serving = await app.serve(Process(harness))
+        async with asyncio.timeout(LIMIT_S):
+            await serving.until(stopped)
+        await app.stop()
+
+    monkeypatch.setattr(Process, "send", lose_first_copy)
+    simulate(run())
+    assert handled == [0, 1, 2]
