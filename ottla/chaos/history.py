@@ -29,13 +29,17 @@ class HistoryEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
 
 
 class RunStarted(HistoryEvent, frozen=True, tag="run"):
-    """Describes the test. watches: the violations that it can observe. environment: the command, versions and host."""
+    """Describes the test. watches: the violations that it can observe. environment: the command, versions and host.
+
+    planned_faults: how many faults it injects if the cluster recovers from each at once.
+    """
 
     scenario: ChaosScenario
     cluster: str
     nodes: tuple[int, ...]
     watches: tuple[str, ...] = ()
     environment: dict[str, str] = {}
+    planned_faults: int = 0
 
 
 class ClientStarted(HistoryEvent, frozen=True, tag="client"):

@@ -34,6 +34,10 @@ class KafkaConnectionPool:
             while connections:
                 connections.pop().close()
 
+    async def open_connection(self, node: int) -> BrokerConnection:
+        """Open a connection that belongs to the caller. Raises OSError."""
+        return await self._connect(self.addresses[node])
+
     async def ask(self, node: int, request: Request, response: type[R], version: int, timeout_s: float = 1.0) -> R:
         """Send a request once, and return its response. Raises NoBrokerError."""
         idle, connection = self._idle[node], None
@@ -41,7 +45,7 @@ class KafkaConnectionPool:
             idle.pop().close()
         try:
             async with asyncio.timeout(timeout_s):
-                connection = idle.pop() if idle else await self._connect(self.addresses[node])
+                connection = idle.pop() if idle else await self.open_connection(node)
                 found = await connection.ask(request, response, version)
             idle.append(connection)
             connection = None

@@ -7,7 +7,7 @@ from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.nemesis import Nemesis
-from ottla.chaos.faults.plan import check_supported, plan_faults
+from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
 from ottla.chaos.history import ClientsReady, RunAborted, RunStarted
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
@@ -53,7 +53,10 @@ class ChaosRun:
                 await target.open()
             finally:
                 watches = (*target.watches, "no-recovery", *(self._app.watches if self._app else ()))
-                recorder.record(RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}))
+                planned = count_in_time(self._plan, self.scenario)
+                recorder.record(
+                    RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}, planned)
+                )
             # In a task of its own, because a failed TaskGroup may leave a cancellation request on its task.
             await asyncio.get_running_loop().create_task(self._run_phases())
         except* OttlaError as errors:

@@ -37,7 +37,8 @@ CHECKS = {
 class Anomaly(msgspec.Struct, frozen=True):
     """A violated guarantee. name: a key of CHECKS. proof: the operations that show it.
 
-    host_explains: a limit of time was missed by less than an overloaded host has cost at that moment.
+    host_explains: a limit of time was missed by less than an overloaded host has cost at that moment, or the host has
+    delayed a wait that did not end.
     """
 
     name: str

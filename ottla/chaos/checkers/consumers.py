@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.host import host_delayed_recovery
 from ottla.chaos.history import AssignOp, ClientStarted, CommitOp, History, PollOp, SendOp
 
 RETRIED_AFTER_S = 1.0
@@ -42,11 +43,17 @@ def check_consumers(history: History) -> Iterator[Anomaly]:
 
 def _unseen(history: History) -> Iterator[Anomaly]:
     sends = [each for each in history.of_type(SendOp) if each.status == "ok" and each.value in history.final_values]
+    is_delayed = host_delayed_recovery(history, history.end)
     for reader, times in first_deliveries(history).items():
+        read_to: dict[int, int] = defaultdict(lambda: -1)
+        for send in sends:
+            if send.value in times:
+                read_to[send.partition] = max(read_to[send.partition], send.offset)
         for send in sends:
             if send.value not in times:
                 text = f"{reader} never received {send.value} at offset {send.offset} of partition {send.partition}"
-                yield Anomaly("unseen", send.time, text, (send,))
+                # A slow host explains a reader that has not finished, but not one that has skipped a record.
+                yield Anomaly("unseen", send.time, text, (send,), is_delayed and send.offset > read_to[send.partition])
 
 
 def _ownerships(history: History) -> dict[tuple[str, int], list[_Ownership]]:

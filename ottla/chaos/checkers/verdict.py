@@ -10,7 +10,7 @@ from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
-from ottla.chaos.checkers.host import host_warnings
+from ottla.chaos.checkers.host import host_delayed_recovery, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
@@ -33,6 +33,8 @@ from ottla.chaos.history import (
 from ottla.chaos.scenario import FaultRule
 
 EXIT_CODES = {"pass": 0, "fail": 1, "inconclusive": 3}
+INJECTED_SHARE_MIN = 1 / 3
+"""Each fault waits for the recovery from the one before, so a healthy cluster gets fewer than were planned, too."""
 EXAMPLES_MAX = 5
 """Anomalies of each name that are kept with their proof."""
 
@@ -66,7 +68,7 @@ def judge_history(history: History) -> Verdict:
     ]
     rates = undisturbed_rates(history, downtime)
     found += [*check_throughput(history, rates), *check_leaders(history)]
-    found += [Anomaly(each.name, each.time, each.text) for each in history.of_type(ViolationObserved)]
+    found += _observed_anomalies(history)
     try:
         found += check_registers(history)
     except SearchLimitError as error:
@@ -102,17 +104,17 @@ def judge_history(history: History) -> Verdict:
     return Verdict(result, explanation, warnings + doubts, acknowledged, checks, examples, longest, faults, downtime)
 
 
+def _observed_anomalies(history: History) -> Iterator[Anomaly]:
+    for violation in history.of_type(ViolationObserved):
+        host_explains = violation.name == "no-recovery" and host_delayed_recovery(history, violation.time)
+        yield Anomaly(violation.name, violation.time, violation.text, (), host_explains)
+
+
 def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[str]:
     """Return the reasons why the absence of anomalies proves nothing."""
     for aborted in history.of_type(RunAborted):
         yield f"The test was not completed: {aborted.reason}."
-    faults = history.of_type(FaultInjected)
-    if history.run.scenario.faults and not faults:
-        yield "No fault was injected."
-    for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
-        yield f"The fault {fault} had no observable effect."
-    for name in _skipped_kinds(history, [each for each in history.run.scenario.faults if each.at is not None]):
-        yield f"The time was over before the fault {name} was injected."
+    yield from _doubts_about_faults(history)
     if history.run.scenario.app is not None:
         calls = history.of_type(HandlerOp)
         if all(each.status == "fail" for each in calls):
@@ -128,6 +130,21 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
         yield f"The last send of {failed.client} to partition {failed.partition} failed: {failed.error}."
     if not history.of_type(FinalRead):
         yield "The log was not read at the end, so lost records may have gone unnoticed."
+
+
+def _doubts_about_faults(history: History) -> Iterator[str]:
+    faults = history.of_type(FaultInjected)
+    if history.run.scenario.faults and not faults:
+        yield "No fault was injected."
+    elif len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults:
+        yield (
+            f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected before the time was "
+            f"over, because the cluster or the host was slow: raise `seconds`, or use an idle host."
+        )
+    for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
+        yield f"The fault {fault} had no observable effect."
+    for name in _skipped_kinds(history, [each for each in history.run.scenario.faults if each.at is not None]):
+        yield f"The time was over before the fault {name} was injected."
 
 
 def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
@@ -147,10 +164,17 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
     has_read = any(each.records for each in history.of_type(PollOp))
     has_write = any(each.status == "ok" and each.function != "read" for each in history.of_type(RegisterOp))
     is_complete = bool(history.of_type(FinalRead))
+    senders = [
+        history.client(name) for name in {send.client for send in history.of_type(SendOp) if send.status == "ok"}
+    ]
     used = {
         **dict.fromkeys(("poll-skip", "int-poll-skip", "nonmonotonic-poll", "int-nonmonotonic-poll"), has_read),
-        "lost-write": has_read or is_complete,
-        "G1a": any(each.status == "fail" for each in history.of_type(SendOp)),
+        "lost-write": is_complete,
+        "duplicate": is_complete and any(sender.idempotent for sender in senders),
+        "inconsistent-offsets": has_read,
+        "nonmonotonic-send": any(sender.ordered for sender in senders),
+        "slow-recovery": bool(history.of_type(SendOp)),
+        "G1a": is_complete and any(each.status == "fail" for each in history.of_type(SendOp)),
         "unexpected-read": is_complete,
         "unseen": is_complete and any(each.reads for each in history.of_type(ClientStarted)),
         "lost-commit": has_handover,

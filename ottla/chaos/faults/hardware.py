@@ -1,4 +1,4 @@
-"""Faults of the network, disks and clocks. Clients can reach every node during all of them."""
+"""Faults of the network, disks and clocks. The requests of clients reach every node during all of them."""
 
 from collections.abc import Iterator
 from typing import Literal
@@ -14,7 +14,7 @@ LinkShape = Literal["all", "outgoing", "incoming", "one", "one-way", "bridge", "
 
 
 class HardwareFault(FaultKind):
-    """Impairs the disk or the clock of nodes."""
+    """Impairs the disk or the clock of nodes, or their responses to clients."""
 
     needs_own_cluster = True
 

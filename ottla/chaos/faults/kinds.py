@@ -5,7 +5,7 @@ from ottla.chaos.faults.data import FileDamage, LoseData
 from ottla.chaos.faults.hardware import FdLimit, HardwareFault, HardwareFaultWithRestart, LinkFault, MemoryPressure
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.membership import LoseMajority, NewAddress
-from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart
+from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart, Stalls
 
 HELD = "messages held back"
 DAY_S = 86_400
@@ -17,6 +17,7 @@ KINDS: dict[str, FaultKind] = {
     "rolling-restart": RollingRestart("stop", "start"),
     "rolling-upgrade": RollingRestart("stop", "upgrade"),
     "cpu-pressure": CpuPressure(),
+    "stalls": Stalls(),
     "memory-pressure": MemoryPressure(),
     "power-cut": ProcessFault("power-cut", "start"),
     "isolate": LinkFault("all", "cut", HELD),
@@ -30,6 +31,8 @@ KINDS: dict[str, FaultKind] = {
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
     "half-open": LinkFault("all", "half-open", "streams that went silent"),
+    "late-responses": HardwareFault("cut", "responses held back"),
+    "lost-responses": HardwareFault("reset", "responses lost with their connection", 0.2, 0.5),
     "fd-limit": FdLimit(),
     "full-disk": HardwareFault("full", "operations that found no space"),
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),

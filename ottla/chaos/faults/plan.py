@@ -57,6 +57,20 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     return sorted((each for each in plan if each.at < scenario.seconds), key=lambda each: each[:5])
 
 
+def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
+    """Return how many faults of a plan begin before the scenario's time is over, if no recovery delays them."""
+    busy_until: dict[str, float] = {}
+    for count, fault in enumerate(plan):
+        # A node has one fault at a time.
+        place = fault.role if scenario.overlap else "all"
+        others = busy_until.values() if place == "all" else (busy_until.get(place, 0), busy_until.get("all", 0))
+        begins = max((fault.at, *others))
+        if begins > scenario.seconds:
+            return count
+        busy_until[place] = begins + fault.seconds
+    return len(plan)
+
+
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if kind not in KINDS:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")

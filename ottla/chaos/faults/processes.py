@@ -5,9 +5,13 @@ from dataclasses import replace
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.targets.impairments import CLIENTS, Impairment
+from ottla.cluster.settings.node_config import NodeConfig
 
 RUNNING_SHARE = 0.1
 STALLS_S = (0.09, 0.3)
+SESSION_S = NodeConfig().broker_session_timeout_ms / 1000
+RELEASE_S = 0.3
 
 
 class ProcessFault(FaultKind):
@@ -56,15 +60,55 @@ class CpuPressure(FaultKind):
         loop, stall_s, delayed = asyncio.get_running_loop(), injection.amount or injection.rng.choice(STALLS_S), 0
         ends_s = loop.time() + injection.seconds
         while loop.time() < ends_s and not injection.interrupted.is_set():
-            await injection.perform("pause")
-            try:
-                async with asyncio.timeout(stall_s):
-                    if not await injection.target.admin.responds(injection.nodes[0]):
-                        # The node is still starting.
-                        await loop.create_future()
-            except TimeoutError:
-                delayed += 1
-            finally:
-                await injection.perform("resume")
+            delayed += await _stall(injection, stall_s)
             await injection.hold(stall_s * RUNNING_SHARE / (1 - RUNNING_SHARE))
         return f"requests without a response for {stall_s:g} s: {delayed}" if delayed else ""
+
+
+class Stalls(FaultKind):
+    """Pauses some of the nodes again and again for about a broker session, as an overloaded host does.
+
+    Leases then lapse. The clients on such a host are late, too, so the responses of all nodes are held back most of the
+    time: producers send their next batches before they know the outcome of the earlier ones.
+    """
+
+    needs_own_cluster = True
+
+    async def apply_fault(self, injection: Injection) -> str:
+        loop, rng, session_s, stalls = asyncio.get_running_loop(), injection.rng, injection.amount or SESSION_S, 0
+        ends_s = loop.time() + injection.seconds
+        async with asyncio.TaskGroup() as tasks:
+            holding = tasks.create_task(_hold_responses(injection, 2 * session_s))
+            while loop.time() < ends_s and not injection.interrupted.is_set():
+                nodes = tuple(rng.sample(injection.nodes, rng.randint(1, len(injection.nodes))))
+                stalls += await _stall(replace(injection, nodes=nodes), session_s * rng.uniform(0.7, 1.3))
+                await injection.hold(session_s * rng.random())
+            holding.cancel()
+        return f"stalls of about {session_s:g} s: {stalls}" if stalls else ""
+
+
+async def _hold_responses(injection: Injection, longest_s: float) -> None:
+    """Release the responses of all nodes only at random moments, until cancelled."""
+    impairments = [Impairment("cut", node, CLIENTS) for node in injection.target.ids]
+    while True:
+        injection.owned.impair(injection.number, impairments)
+        try:
+            await asyncio.sleep(longest_s * injection.rng.random())
+        finally:
+            injection.owned.impair(injection.number, [])
+        await asyncio.sleep(RELEASE_S * injection.rng.random())
+
+
+async def _stall(injection: Injection, seconds: float) -> bool:
+    """Pause the nodes for a while. Returns whether a request got no response in that time."""
+    await injection.perform("pause")
+    try:
+        async with asyncio.timeout(seconds):
+            if not await injection.target.admin.responds(injection.nodes[0]):
+                # The node is still starting.
+                await asyncio.get_running_loop().create_future()
+    except TimeoutError:
+        return True
+    finally:
+        await injection.perform("resume")
+    return False

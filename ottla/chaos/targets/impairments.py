@@ -34,6 +34,8 @@ ImpairmentKind = Literal[
     "drift",
 ]
 HANG_POLL_S = 0.05
+CLIENTS = 0
+"""The `peer` of the link on which a node responds to clients."""
 
 
 class Impairment(NamedTuple):

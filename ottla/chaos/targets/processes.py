@@ -22,6 +22,7 @@ from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets import busy_process, node_process
+from ottla.chaos.targets.client_proxy import PROXIED_FAULTS, ClientProxy
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
@@ -66,6 +67,8 @@ class ProcessTarget:
         self._ending: set[Process] = set()
         self._commands: dict[int, bytes] = {}
         self._hits = Counter[int]()
+        self._proxy = ClientProxy()
+        self._overrides: dict[int, list[str]] = {}
 
     async def open(self) -> None:
         self._folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=self._out))
@@ -73,7 +76,8 @@ class ProcessTarget:
         nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_settings)
         self._nodes = {each.node_id: each for each in nodes}
         self._admin.addresses = {each.node_id: each.kafka for each in nodes}
-        self.grpc, self.kafka = ",".join(each.grpc for each in nodes), ",".join(each.kafka for each in nodes)
+        advertised = [await self._advertise(node) for node in nodes]
+        self.grpc, self.kafka = map(",".join, zip(*advertised, strict=True))
         for node in self.ids:
             if "power-cut" in self.actions and any("power-cut" in each.kinds for each in self._scenario.faults):
                 self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
@@ -83,7 +87,16 @@ class ProcessTarget:
         for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):
             self._busy.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, process_group=0))
 
+    async def _advertise(self, node: LocalNode) -> tuple[str, str]:
+        """Return the gRPC and Kafka addresses for clients. They are the proxy's if a fault needs it."""
+        if all(kind not in PROXIED_FAULTS for rule in self._scenario.faults for kind in rule.kinds):
+            return node.grpc, node.kafka
+        grpc, kafka = [await self._proxy.listen_for(node.node_id, address) for address in (node.grpc, node.kafka)]
+        self._overrides[node.node_id] = [f"advertised.listeners=GRPC://{grpc},KAFKA://{kafka}"]
+        return grpc, kafka
+
     async def close(self) -> None:
+        await self._proxy.stop_proxy()
         for process in self._busy:
             await process.communicate(b"\n")
         self._admin.disconnect()
@@ -119,7 +132,8 @@ class ProcessTarget:
                 raise ChaosError(f"node {node} has not stopped after {STOP_TIMEOUT_S:g} s; see its log") from None
 
     async def _start_node(self, node: int) -> None:
-        command = sys.executable, "-m", node_process.__name__, str(self._nodes[node].config), str(node)
+        command = [sys.executable, "-m", node_process.__name__, str(self._nodes[node].config), str(node)]
+        command += self._overrides.get(node, ())
         with self._nodes[node].log.open("ab") as log:
             # Its own process group keeps Ctrl-C away. If the test is killed, the kernel ends a paused orphaned group.
             process = await asyncio.create_subprocess_exec(
@@ -154,6 +168,7 @@ class ProcessTarget:
         self._ending.discard(process)
 
     def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
+        self._proxy.impairments.set_fault(fault, impairments)
         line = self._commands[fault] = msgspec.json.encode((fault, impairments)) + b"\n"
         if not impairments:
             del self._commands[fault]
@@ -161,7 +176,7 @@ class ProcessTarget:
             _write_stdin(process, line)
 
     def hits(self, fault: int) -> int:
-        return self._hits[fault]
+        return self._hits[fault] + self._proxy.impairments.hits[fault]
 
     def file_sizes(self, node: int) -> dict[str, int]:
         root = self._data(node)

@@ -26,7 +26,7 @@ class TlsAlertError(WireError):
 
 
 class BrokerConnection:
-    """A connection that handles one request at a time."""
+    """A connection to a Kafka listener, which responds in the order of the requests."""
 
     def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self._reader = reader
@@ -47,11 +47,20 @@ class BrokerConnection:
 
     async def ask(self, request: Request, response: type[R], version: int) -> R:
         """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
+        self.write_request(request, version)
+        await self._writer.drain()
+        return await self.read_response(type(request), response, version)
+
+    def write_request(self, request: Request, version: int) -> None:
+        """Send a request without waiting for the responses to earlier ones."""
         flexible = version >= request.FLEXIBLE
         head = _HEAD.pack(request.API_KEY, version, _CORRELATION) + b"\x00\x05ottla"
         body = head + (b"\x00" if flexible else b"") + encode(request, version, flexible)
         self._writer.write(_LENGTH.pack(len(body)) + body)
-        await self._writer.drain()
+
+    async def read_response(self, request: type[Request], response: type[R], version: int) -> R:
+        """Return the response to the oldest unanswered request. Raises as `ask` does."""
+        flexible = version >= request.FLEXIBLE
         (size,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
         if size >> 16 == _TLS_ALERT:
             raise TlsAlertError("the listener expects TLS")

@@ -115,6 +115,7 @@ INCONCLUSIVE: dict[str, list[HistoryEvent]] = {
     "last send of p": [*GOOD, SendOp(5, 4, "p", 0, "d", "fail", error="a fatal error")],
     "before the fault pause": [*GOOD, kill(1, 2), RunStarted(0, ChaosScenario(faults=(LATE_PAUSE,)), "", ())],
     "not completed": [*GOOD, RunAborted(5, "a hook has failed")],
+    "Only 2 of 12 planned faults": [*GOOD, kill(1, 2), kill(3, 4), RunStarted(0, ChaosScenario(), "", (), (), {}, 12)],
     "overloaded": [*slow_ack(downtime_seconds=5), HostObserved(11, 8.0, 1.0)],
 }
 
@@ -161,6 +162,33 @@ def test_an_overloaded_host_does_not_excuse_a_lost_record() -> None:
 @pytest.mark.parametrize("limit", [{"downtime_seconds": 2}, {"recovery_seconds": 2}, {"availability": 0.8}], ids=str)
 def test_the_host_excuses_only_the_time_that_it_has_cost(limit: Any, host: HostObserved, result: str) -> None:
     assert judge_history(History([*slow_ack(**limit), host])).result == result
+
+
+@pytest.mark.parametrize(
+    ("host", "result"), [(HostObserved(50, 0.6, 1.0), "fail"), (HostObserved(50, 0.0, 5.0), "inconclusive")]
+)
+@pytest.mark.parametrize(
+    "events",
+    [
+        [ViolationObserved(70, "no-recovery", "node 1 gave no response")],
+        [ClientStarted(0, "c", reads=True), poll(4, "0a 1b")],
+    ],
+    ids=["a node", "a reader"],
+)
+def test_an_overloaded_host_excuses_a_wait_that_did_not_end(
+    events: list[HistoryEvent], host: HostObserved, result: str
+) -> None:
+    assert judge_history(History([*GOOD, *events, host])).result == result
+
+
+def test_an_overloaded_host_does_not_excuse_a_record_that_a_reader_has_passed() -> None:
+    reader = [ClientStarted(0, "c", reads=True, ordered=False), poll(4, "0a 2c")]
+    assert judge_history(History([*GOOD, *reader, HostObserved(20, 0.0, 5.0)])).result == "fail"
+
+
+def test_checks_of_the_whole_log_have_no_count_without_the_final_read() -> None:
+    checks = judge_history(History([*SENDS, poll(4, "0a")])).checks
+    assert (checks["lost-write"], checks["duplicate"], checks["poll-skip"]) == (None, None, 0)
 
 
 @pytest.mark.parametrize(("limit", "anomalies"), [(5, 1), (10, 0)])

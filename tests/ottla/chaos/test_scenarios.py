@@ -11,7 +11,7 @@ from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.faults.plan import check_supported, plan_faults
+from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
 from ottla.chaos.history import decode_history
 from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
@@ -51,6 +51,11 @@ def test_a_fault_of_the_simulator_is_refused_for_real_processes(kind: str, tmp_p
     scenario = ChaosScenario(faults=(FaultRule((kind,)),))
     with pytest.raises(ChaosError, match=f"{kind} is not available on 3 Ottla processes: use `ottla simulate`"):
         check_supported(plan_faults(scenario, 0), ProcessTarget(scenario, tmp_path))
+
+
+def test_faults_that_last_longer_than_their_interval_do_not_all_count_as_planned() -> None:
+    scenario = ChaosScenario(seconds=20, fault_every=1, faults=(FaultRule(("kill",), seconds=5),))
+    assert count_in_time(plan_faults(scenario, 0), scenario) == 4
 
 
 def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
