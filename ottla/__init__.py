@@ -38,6 +38,7 @@ if TYPE_CHECKING:
     from ottla.client.errors import RecordTooLargeError as RecordTooLargeError
     from ottla.client.errors import TlsError as TlsError
     from ottla.client.errors import UndeliveredError as UndeliveredError
+    from ottla.client.errors import UnknownOutcomeError as UnknownOutcomeError
     from ottla.client.errors import UnreadableRecordsError as UnreadableRecordsError
     from ottla.client.group_session import RebalanceListener as RebalanceListener
     from ottla.client.offsets import OffsetSpec as OffsetSpec
@@ -73,6 +74,7 @@ _HOMES = {
     "DeadLetters": "ottla.dead_letters.dead_letters",
     "Delivery": "ottla.client.batches",
     "DeliveryTimeoutError": "ottla.client.errors",
+    "UnknownOutcomeError": "ottla.client.errors",
     "Depends": "ottla.app.handlers.dependencies",
     "Drop": "ottla.app.handlers.errors",
     "Embedded": "ottla.embedded.cluster",

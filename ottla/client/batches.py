@@ -33,7 +33,7 @@ class Batch:
 
     __slots__ = (
         "attempts", "awaited", "base_offset", "builder", "cause", "created_s", "done", "error", "forgotten",
-        "identity", "log_append_time_ms", "memory", "partition", "refused", "sequence", "topic", "unanswered",
+        "identity", "in_doubt", "log_append_time_ms", "memory", "number", "partition", "refused", "sequence", "topic",
         "unreported",
     )  # fmt: skip
 
@@ -55,13 +55,15 @@ class Batch:
         # (producer id, epoch) and first sequence, assigned when the batch is first sent.
         self.identity: tuple[int, int] | None = None
         self.sequence = -1
+        # How many batches of the partition got a sequence before this one.
+        self.number = -1
         self.attempts = 0
         # Why the last attempt failed. `refused`: the broker rejected it while other batches of the queue were still in
         # flight.
         self.cause: Exception | None = None
         self.refused = False
-        # Whether a connection broke before the answer to an attempt: that attempt may still reach the broker.
-        self.unanswered = False
+        # Whether an attempt may have appended the batch, or may still do so. It then keeps its identity and sequence.
+        self.in_doubt = False
 
     @property
     def size(self) -> int:
@@ -124,7 +126,7 @@ class Delivery:
             self.batch.forget()
 
     def __await__(self) -> Generator[Any, None, RecordMetadata]:
-        """Wait for the acknowledgement. Raises DeliveryTimeoutError or the broker's error."""
+        """Wait for the acknowledgement. Raises DeliveryTimeoutError, UnknownOutcomeError or the broker's error."""
         self._asked = self.batch.awaited = True
         if not self.batch.done.done():
             yield from asyncio.shield(self.batch.done).__await__()
@@ -160,15 +162,13 @@ class PartitionQueue:
         self.in_flight: deque[Batch] = deque()
         self.identity: tuple[int, int] | None = None
         self.next_sequence = 0
+        self._next_number = 0
         # After a failure, wait until this time, unless a newer leader epoch than sent_epoch becomes known.
         self.not_before_s = 0.0
         self.sent_epoch = -1
         self.failures = 0
         # Whether a new producer id is being requested.
         self.on_hold = False
-        # Whether a batch that may still reach the broker has failed. The batches that were sent after it may then also
-        # arrive.
-        self.gave_up_unanswered = False
 
     def append(
         self,
@@ -202,8 +202,17 @@ class PartitionQueue:
         if any(batch.refused for batch in self.in_flight):
             return None
         first = self.waiting[0]
+        if self.in_flight and self._would_leave_window(self.in_flight[0], first):
+            return None
         lingers = first.identity is None and len(self.waiting) == 1 and first.size < batch_size
         return max(first.created_s + linger_s if lingers else 0.0, self.not_before_s)
+
+    def _would_leave_window(self, oldest: Batch, batch: Batch) -> bool:
+        """Return whether the broker would forget the oldest unresolved batch if it appended `batch`, so that it could
+        not recognize a retry. The batches between the two count even if they are acknowledged.
+        """
+        number = self._next_number if batch.identity is None else batch.number
+        return oldest.identity is not None and number - oldest.number >= MAX_IN_FLIGHT
 
     def take_batch(self) -> Batch:
         """Move the next batch from `waiting` to `in_flight`, and return it. Assigns its sequence if the producer is
@@ -212,7 +221,8 @@ class PartitionQueue:
         batch = self.waiting.popleft()
         if batch.identity is None and self.identity is not None:
             batch.identity = self.identity
-            batch.sequence = self.next_sequence
+            batch.sequence, batch.number = self.next_sequence, self._next_number
+            self._next_number += 1
             self.next_sequence = (self.next_sequence + batch.count) % SEQUENCE_WRAP
         batch.attempts += 1
         batch.refused = False
@@ -230,11 +240,6 @@ class PartitionQueue:
         self.in_flight.clear()
 
     @property
-    def ambiguous(self) -> list[Batch]:
-        """Batches that the broker might append twice: an unanswered attempt in this epoch and a retry in the next."""
-        return [each for each in self.waiting if self.gave_up_unanswered and each.unanswered]
-
-    @property
     def next_epoch(self) -> tuple[int, int] | None:
         """The same producer id with the next epoch; None when a new id is needed."""
         if self.identity is None or self.identity[1] == EPOCH_MAX:
@@ -243,8 +248,6 @@ class PartitionQueue:
 
     def finished(self, batch: Batch) -> None:
         """Remove a batch that was delivered or has failed."""
-        if batch.unanswered and batch.base_offset < 0:
-            self.gave_up_unanswered = True
         # A program that keeps a delivery keeps its batch, which must not keep the records.
         batch.builder.drop_records()
         if batch in self.in_flight:
@@ -256,7 +259,7 @@ class PartitionQueue:
         """Continue with a new producer id: the waiting batches get new sequences, from 0."""
         assert not self.in_flight, "batches with the old identity are in flight"
         for batch in self.waiting:
+            assert not batch.in_doubt, "a batch that may be in the log must not get another sequence"
             batch.identity = None
         self.identity = identity
         self.next_sequence = 0
-        self.gave_up_unanswered = False

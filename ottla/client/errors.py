@@ -115,6 +115,10 @@ class DeliveryTimeoutError(ClientError):
     code = ErrorCode.REQUEST_TIMED_OUT
 
 
+class UnknownOutcomeError(DeliveryTimeoutError):
+    """A record was sent, and may or may not be in the log. Sending it again may append it twice."""
+
+
 class UndeliveredError(ClientError):
     """Records whose futures were not awaited have failed. The cause is the first error."""
 

@@ -2,7 +2,8 @@
 
 A batch gets its sequence number when it is first sent, and keeps it in retries, so that the broker can detect
 duplicates (KIP-98). A partition moves to the next producer epoch only when the broker definitely lacks earlier batches
-(KIP-360). The broker then refuses late arrivals from an earlier epoch.
+(KIP-360). The broker then refuses late arrivals from an earlier epoch. A batch that may be in the log is never sent in
+the next epoch: it fails with UnknownOutcomeError.
 """
 
 import asyncio
@@ -22,6 +23,7 @@ from ottla.client.errors import (
     ClientError,
     DeliveryTimeoutError,
     NoBrokerError,
+    UnknownOutcomeError,
     is_refusal,
 )
 from ottla.client.liveness.standby_logins import keep_standby_logins
@@ -47,6 +49,13 @@ _NEW_IDENTITY_NEEDED = {
     ErrorCode.UNKNOWN_PRODUCER_ID,
     ErrorCode.INVALID_PRODUCER_EPOCH,
 }
+_MAYBE_APPENDED = {
+    ErrorCode.NOT_LEADER_OR_FOLLOWER,
+    ErrorCode.REQUEST_TIMED_OUT,
+    ErrorCode.NOT_ENOUGH_REPLICAS_AFTER_APPEND,
+    ErrorCode.KAFKA_STORAGE_ERROR,
+}
+"""A broker also answers with these codes after it has appended a batch."""
 
 
 class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -236,6 +245,7 @@ class Sender:
             if error.code == ErrorCode.MESSAGE_TOO_LARGE:
                 # The topic's size limit was lowered. Refresh it for the next batches.
                 self._stale.set()
+            batch.in_doubt |= error.code in _MAYBE_APPENDED
             self._refused(queue, batch, error)
         self._wake.set()
 
@@ -244,7 +254,7 @@ class Sender:
             del self._links[link.node_id]
         for request in requests:
             for queue, batch in request.parts:
-                batch.unanswered = True
+                batch.in_doubt = True
                 self._refused(queue, batch, error)
         self._stale.set()
         self._wake.set()
@@ -271,7 +281,7 @@ class Sender:
         needs_identity = isinstance(error, BrokerError) and error.code in _NEW_IDENTITY_NEEDED
         retriable = needs_identity or (isinstance(error, ClientError) and error.retriable)
         if not retriable:
-            batch.failed(error)
+            batch.failed(_unknown_outcome(batch, f"a retry was refused: {error}") if batch.in_doubt else error)
             self._done(queue, batch)
             return
         batch.refused = True
@@ -288,7 +298,7 @@ class Sender:
         self._busy[queue] = None
         cause = first.cause
         if isinstance(cause, BrokerError) and cause.code in _NEW_IDENTITY_NEEDED:
-            # No earlier batch is in flight, so the broker has neither this batch nor any later one.
+            # No earlier batch is left to send, so the gap before this batch will stay.
             queue.on_hold = True
             self._background.spawn(self._start_over(queue))
         else:
@@ -296,14 +306,8 @@ class Sender:
         self._wake.set()
 
     async def _start_over(self, queue: PartitionQueue) -> None:
-        for batch in queue.ambiguous:
-            batch.failed(
-                DeliveryTimeoutError(
-                    f"{batch.count} record{'s' * (batch.count > 1)} for {queue.topic}-{queue.partition} may or may not "
-                    f"be in the log: earlier records timed out after {self._settings.delivery_timeout_s:g} s, "
-                    f"and sending these again could append them twice"
-                )
-            )
+        for batch in [batch for batch in queue.waiting if batch.in_doubt]:
+            batch.failed(_unknown_outcome(batch, "earlier records have failed, so a retry could append them twice"))
             self._done(queue, batch)
         while True:
             try:
@@ -362,13 +366,13 @@ class Sender:
                 continue
             cause = batch.cause or self._view.errors.get(queue.topic)
             why = cause or f"partition {queue.partition} had no leader, or its leader did not answer"
-            batch.failed(
-                DeliveryTimeoutError(
-                    f"{batch.count} record{'s' * (batch.count > 1)} for {queue.topic}-{queue.partition} not "
-                    f"acknowledged within {self._settings.delivery_timeout_s:g} s: {why}"
-                )
-            )
-            if batch in queue.waiting or batch.refused:
+            reason = f"not acknowledged within {self._settings.delivery_timeout_s:g} s: {why}"
+            is_answered = batch.refused or batch not in queue.in_flight
+            if batch.in_doubt or not is_answered:
+                batch.failed(_unknown_outcome(batch, reason))
+            else:
+                batch.failed(DeliveryTimeoutError(f"{_describe_records(batch)} {reason}"))
+            if is_answered:
                 self._done(queue, batch)
 
     def _leave_if_deposed(self, link: BrokerLink, waited_s: float) -> None:
@@ -381,3 +385,11 @@ class Sender:
                 if leader.node_id not in (-1, link.node_id) and leader.epoch > queue.sent_epoch:
                     link.break_off(NoBrokerError(f"node {link.node_id} no longer leads"))
                     return
+
+
+def _describe_records(batch: Batch) -> str:
+    return f"{batch.count} record{'s' * (batch.count > 1)} for {batch.topic}-{batch.partition}"
+
+
+def _unknown_outcome(batch: Batch, reason: str) -> UnknownOutcomeError:
+    return UnknownOutcomeError(f"{_describe_records(batch)} may or may not be in the log: {reason}")

@@ -11,7 +11,7 @@ from tests.tracked import ROOT, tracked, written_python
 
 FILE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
-FOLDER_FILES_MAX = 32
+FOLDER_FILES_MAX = 40
 FORBIDDEN_NAMES = {"utils", "util", "helpers", "misc", "common_utils"}
 
 

@@ -95,21 +95,31 @@ async def retry_until_committed(
     name: the destination, for messages. attempt_s: the timeout of each attempt.
     """
     offsets: list[int] = []
+    attempts = 0
+
+    def unknown_outcome(reason: str) -> Published:
+        text = f"{name} {reason}; the records may or may not be stored: send the same again, to any node"
+        return Published(offsets, PublishNotConfirmedError(text))
 
     async def attempt(timeout_s: float) -> Published:
-        found = await sending.attempt(len(offsets), timeout_s)
-        offsets.extend(found.offsets)
-        if found.refusal is None:
+        nonlocal attempts
+        attempts += 1
+        committed = await sending.attempt(len(offsets), timeout_s)
+        offsets.extend(committed.offsets)
+        refusal = committed.refusal
+        if refusal is None:
             return Published(offsets)
-        if not found.refusal.retriable:
-            return Published(offsets, found.refusal.to_error())
-        raise PublishNotConfirmedError(found.refusal.message)
+        if refusal.retriable:
+            raise PublishNotConfirmedError(refusal.message)
+        if attempts > 1:
+            # The refusal would say that nothing was stored, but an earlier attempt may have stored it.
+            return unknown_outcome(f"has not confirmed an attempt and has refused the next ({refusal.message})")
+        return Published(offsets, refusal.to_error())
 
     try:
         return await retry_with_backoff(attempt, max_wait_s, attempt_s, max_pause_s=RETRY_S)
     except RetryTimeoutError as error:
-        said = f"{name} has not confirmed {error}; send the same again, to any node"
-        return Published(offsets, PublishNotConfirmedError(said))
+        return unknown_outcome(f"has not confirmed {error}")
 
 
 class PublishLeader:

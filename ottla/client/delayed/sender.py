@@ -15,11 +15,11 @@ from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
-from ottla.client.errors import BrokerError, ClientError, DeliveryTimeoutError, NoBrokerError
+from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, UnknownOutcomeError, plain_reason
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.clock import wall_ms
 from ottla.records.record import Header
-from ottla.v1 import log_pb2
+from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 
 AT_A_TIME = 100
@@ -31,6 +31,8 @@ ATTEMPT_S = 5.0
 RETRY_S = 0.05
 DELAY_MS_MAX = 2**31 - 1
 """Longer delays are sent as a time."""
+MAYBE_STORED = (*UNREACHABLE, grpc.StatusCode.INTERNAL, grpc.StatusCode.UNKNOWN)
+"""After these statuses, the records must not be sent under another request id."""
 TASK_BYTES = 4000
 """The overhead of a record in memory until it is acknowledged."""
 
@@ -162,7 +164,7 @@ class DelayedSender:
         self._forget(batch)
 
     async def _publish(self, together: Sequence[_Sent]) -> None:
-        """Retry a request until it succeeds. Raises BrokerError, DeliveryTimeoutError."""
+        """Retry a request until it succeeds. Raises UnknownOutcomeError, and BrokerError if nothing was stored."""
         loop = asyncio.get_running_loop()
         first, since_s = together[0].record, together[0].batch.created_s
         request = pb.PublishRequest(
@@ -172,18 +174,31 @@ class DelayedSender:
             partition=first.partition,
         )
         _set_due(request, first.due)
+        in_doubt = False
+
+        async def attempt(stub: "messaging_pb2_grpc.MessagingServiceAsyncStub", timeout_s: float) -> pb.PublishResponse:
+            nonlocal in_doubt
+            try:
+                return await stub.Publish(request, timeout=timeout_s)
+            except grpc.aio.AioRpcError as error:
+                in_doubt |= error.code() in MAYBE_STORED and plain_reason(error) != "connection refused"
+                raise
+
         while True:
             try:
-                answer = await self._view.ask_messaging(
-                    lambda stub, timeout: stub.Publish(request, timeout=timeout), timeout_s=ATTEMPT_S
-                )
+                answer = await self._view.ask_messaging(attempt, timeout_s=ATTEMPT_S)
                 break
             except grpc.aio.AioRpcError as error:
-                raise BrokerError.of_call(error) from error
+                refusal = BrokerError.of_call(error)
+                if in_doubt:
+                    raise UnknownOutcomeError(
+                        f"a delayed record for {first.topic} may or may not be stored: {refusal}"
+                    ) from error
+                raise refusal from error
             except NoBrokerError as error:
                 cause = error
             if loop.time() - since_s > self._delivery_timeout_s:
-                raise DeliveryTimeoutError(
+                raise UnknownOutcomeError(
                     f"a delayed record for {first.topic} was not acknowledged within {self._delivery_timeout_s:g} s; "
                     f"it may have been stored"
                 ) from cause

@@ -6,9 +6,8 @@ import grpc
 import grpc.aio
 import pytest
 
-from ottla.client.batches import EPOCH_MAX, Batch, PartitionQueue
+from ottla.client.batches import EPOCH_MAX, MAX_IN_FLIGHT, Batch, PartitionQueue
 from ottla.client.cluster_view import ClusterView, Leader, TopicView
-from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.client.unreported_failures import UnreportedFailures
 
@@ -48,21 +47,17 @@ def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
     return found
 
 
-def test_an_in_flight_batch_is_not_resent_after_an_earlier_one_is_given_up() -> None:
+def test_no_batch_is_sent_that_would_make_the_broker_forget_an_unresolved_one() -> None:
     async def run() -> None:
         queue = PartitionQueue("t", 0, UnreportedFailures())
         queue.identity = (7, 0)
-        first, second, third = in_flight(queue, 3)
-        first.unanswered = second.unanswered = True
-        queue.rewind()
-        assert queue.ambiguous == []
-        first.failed(ClientError("too late"))
+        first, *acknowledged = in_flight(queue, MAX_IN_FLIGHT)
+        for batch in acknowledged:
+            queue.finished(batch)
+        queue.append(0.0, 1, 1, 0, None, b"x", ())
+        assert queue.ready_at_s(0, 1) is None
         queue.finished(first)
-        assert queue.ambiguous == [second]
-        queue.finished(second)
-        queue.start_over((7, 1))
-        assert queue.take_batch() is third
-        assert (third.identity, third.sequence) == ((7, 1), 0)
+        assert queue.ready_at_s(0, 1) == 0
 
     asyncio.run(run())
 

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -12,12 +13,15 @@ from ottla.cluster.messaging.publishing.publish_service import (
     PublishBatches,
     PublishLeader,
     PublishService,
+    retriable_refusal,
+    retry_until_committed,
 )
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import ProduceService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
+from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.lab.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
@@ -128,3 +132,16 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
     assert admin.asked == 1
     with pytest.raises(BatchTooLargeError, match=r"4000000 bytes.* is 3000000"):
         simulate(handler.check_size("t", bytes(4_000_000)))
+
+
+def test_a_refusal_after_an_unconfirmed_attempt_is_reported_as_an_unknown_outcome() -> None:
+    refused = CommittedBatches([], Refusal.of(BatchTooLargeError("the limit was lowered")))
+
+    def error_after(*responses: CommittedBatches) -> tuple[bool, bool]:
+        error = simulate(retry_until_committed(Mock(attempt=AsyncMock(side_effect=responses)), "t-0", 5.0)).error
+        assert error is not None
+        assert "the limit was lowered" in str(error)
+        return error.retriable, "may or may not be stored" in str(error)
+
+    assert error_after(refused) == (False, False)
+    assert error_after(retriable_refusal("the leader has gone"), refused) == (True, True)
