@@ -53,13 +53,18 @@ class FailedBatches:
     """Remembers the batches that got a retriable error and were not sent again."""
 
     def __init__(self) -> None:
-        self._ends: OrderedDict[int, None] = OrderedDict()
+        # The end of each failed batch, and the complement of the start of each batch that has met a gap.
+        self._positions: OrderedDict[int, None] = OrderedDict()
 
     def note_failure(self, batch: SequenceRange) -> None:
         """Note that a batch has got a retriable error, before or after it was appended."""
-        self._ends[batch.end] = None
-        if len(self._ends) > FAILED_MAX:
-            self._ends.popitem(last=False)
+        self._remember(batch.end)
+
+    def is_new_gap(self, batch: SequenceRange) -> bool:
+        """Note that a batch has met a gap, and return whether it has done so for the first time."""
+        is_new = ~batch.start not in self._positions
+        self._remember(~batch.start)
+        return is_new
 
     def follows_failure(self, batch: SequenceRange) -> bool:
         """Note that a batch has arrived, and return whether the batch before it has failed.
@@ -67,8 +72,13 @@ class FailedBatches:
         Each failure is reported once. A producer that sends this batch again without the failed one has given that one
         up, so the gap is real.
         """
-        self._ends.pop(batch.end, None)
-        if batch.start not in self._ends:
+        self._positions.pop(batch.end, None)
+        if batch.start not in self._positions:
             return False
-        del self._ends[batch.start]
+        del self._positions[batch.start]
         return True
+
+    def _remember(self, position: int) -> None:
+        self._positions[position] = None
+        if len(self._positions) > FAILED_MAX:
+            self._positions.popitem(last=False)

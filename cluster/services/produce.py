@@ -29,6 +29,7 @@ from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage.group_commit import SyncRound
+from ottla.storage.producers.errors import OutOfOrderSequenceError
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
@@ -181,10 +182,7 @@ class ProduceService:
             if follows_failure:
                 # If the cause of that failure lasts, its error tells the client more.
                 partition.require_writable(acks_all=acks == ACKS_ALL)
-                raise EarlierBatchFailedError(
-                    f"{partition.name}: the producer's previous batch has failed, so this one was not appended; "
-                    f"send both again, in order"
-                )
+                raise _earlier_batch_failed(partition)
             appended: Appended = partition.append_as_leader(
                 request.batches if validated is None else validated,
                 acks_all=acks == ACKS_ALL,
@@ -194,6 +192,10 @@ class ProduceService:
             produced.sync = self._request_flush(partition)
             if acks == ACKS_ALL:
                 produced.done = partition.committed(appended)
+        except OutOfOrderSequenceError as error:
+            # The missing batch may have failed at an earlier leader, and its retry may be on its way.
+            is_excused = sequences and partition.leader_epoch > 0 and self._failed_batches.is_new_gap(sequences)
+            return self._refused(produced, _earlier_batch_failed(partition) if is_excused else error)
         except OttlaError as error:
             return self._refused(produced, error)
         counters = self.traffic.served(request.topic)
@@ -238,6 +240,13 @@ class ProduceService:
         for each in results:
             if each.done is not None:
                 _settle(each, timeout_s, traffic)
+
+
+def _earlier_batch_failed(partition: Partition) -> EarlierBatchFailedError:
+    return EarlierBatchFailedError(
+        f"{partition.name}: the producer's previous batch has failed, so this one was not appended; send both again, "
+        f"in order"
+    )
 
 
 def call_when_replicated(

@@ -95,7 +95,7 @@ def test_only_coordinators_write_to_the_offsets_topic(topic: str) -> None:
 
 def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
     async def run() -> None:
-        produce = handler(leading(alone=True))
+        produce = LapsingLeader().produce
         send(produce, sequenced(0))
         assert isinstance(send(produce, sequenced(2)).error, OutOfOrderSequenceError)
         assert send(produce, sequenced(1)).base_offset == 1
@@ -106,8 +106,9 @@ def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
 class LapsingLeader:
     """The only replica of a partition, on a broker whose lease lapses."""
 
-    def __init__(self) -> None:
-        self.partition = leading(alone=True)
+    def __init__(self, leader_epoch: int = 0) -> None:
+        self.partition = replica(1)
+        lead(self.partition, leader_epoch, isr=(1,), min_isr=1)
         self._has_lease = True
         self.produce = ProduceService(Served(self._serve), SetClock())
 
@@ -146,6 +147,14 @@ def test_a_producer_that_gives_up_a_refused_batch_learns_of_the_gap() -> None:
     leader.error_of(0)
     leader.error_of(1, has_lease=False)
     assert [leader.error_of(2), leader.error_of(2)] == [EarlierBatchFailedError, OutOfOrderSequenceError]
+
+
+def test_a_later_leader_reports_a_gap_only_when_the_batch_after_it_is_sent_again() -> None:
+    """librdkafka may send a batch to the new leader before it has queued the retry of the previous one."""
+    leader = LapsingLeader(leader_epoch=1)
+    leader.error_of(0)
+    assert leader.error_of(2) is leader.error_of(3) is EarlierBatchFailedError
+    assert leader.error_of(2) is OutOfOrderSequenceError
 
 
 def test_a_broker_remembers_a_limited_number_of_failed_batches(monkeypatch: pytest.MonkeyPatch) -> None:
