@@ -136,10 +136,10 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
     faults = history.of_type(FaultInjected)
     if history.run.scenario.faults and not faults:
         yield "No fault was injected."
-    elif len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults:
+    elif len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults and any(host_warnings(history)):
         yield (
-            f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected before the time was "
-            f"over, because the cluster or the host was slow: raise `seconds`, or use an idle host."
+            f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, because the host was "
+            f"overloaded: use an idle host, or raise `seconds`."
         )
     for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
         yield f"The fault {fault} had no observable effect."

@@ -51,6 +51,7 @@ HANDOVER = [*GOOD, *MEMBERS, AssignOp(0, "x", (0,)), poll(4, "0a 1b", "x"), Assi
 LIBRDKAFKA = ClientStarted(0, "p", bumps_epoch=True)
 TIMED_OUT = send(0.5, "0z", "info", took=3)
 SLOW_SENDS = [*SENDS[:2], send(3, "2c", took=2)]
+TWELVE_FAULTS = RunStarted(0, ChaosScenario(), "", (), planned_faults=12)
 LATE_PAUSE = FaultRule(("pause",), at=99)
 WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
 APP = [*GOOD, AppRecordSent(1, 0, "k"), AppRecordSent(1, 1, "k"), HandlerOp(3, 2, 0, "fail"), HandlerOp(7, 6, 1, "ok")]
@@ -115,7 +116,7 @@ INCONCLUSIVE: dict[str, list[HistoryEvent]] = {
     "last send of p": [*GOOD, SendOp(5, 4, "p", 0, "d", "fail", error="a fatal error")],
     "before the fault pause": [*GOOD, kill(1, 2), RunStarted(0, ChaosScenario(faults=(LATE_PAUSE,)), "", ())],
     "not completed": [*GOOD, RunAborted(5, "a hook has failed")],
-    "Only 2 of 12 planned faults": [*GOOD, kill(1, 2), kill(3, 4), RunStarted(0, ChaosScenario(), "", (), (), {}, 12)],
+    "Only 2 of 12 planned faults": [*GOOD, kill(1, 2), kill(3, 4), TWELVE_FAULTS, HostObserved(5, 0.0, 9.0)],
     "overloaded": [*slow_ack(downtime_seconds=5), HostObserved(11, 8.0, 1.0)],
 }
 

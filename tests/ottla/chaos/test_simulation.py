@@ -30,7 +30,9 @@ LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups
 
 @pytest.mark.parametrize("kind", [each for each in KINDS if each not in ("rolling-upgrade", "memory-pressure")])
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
-    for role in ("leader", "follower", "controller", "coordinator"):
+    # The other nodes have no clients to respond to.
+    roles = ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
+    for role in roles:
         rule = FaultRule((kind,), (role,), at=0.5)
         verdict = simulate_scenario(ChaosScenario(seed=len(role), seconds=3, workload=LIGHT, faults=(rule,))).verdict
         assert verdict.result == "pass", verdict.explanation
