@@ -50,14 +50,17 @@ class ValueMask:
         return MASKED if text and (self._hides_all or self._fields) else self._mask_patterns(text)
 
     def mask_header(self, header: Header) -> Header:
-        """Apply the patterns to a header that is text, and mask the texts of exceptions."""
+        """Mask a header's name and value. The value is hidden if the name is that of a field."""
         name, data = header
-        if data is None:
-            return header
+        return self._mask_patterns(name), None if data is None else self._mask_header_value(name, data)
+
+    def _mask_header_value(self, name: str, data: bytes) -> bytes:
+        if _plain_name(name) in self._fields:
+            return MASKED.encode()
         if name.endswith(_FAILURE_HEADERS):
-            return name, self.mask_quotation(data.decode(errors="replace")).encode()
-        found = text_or_bytes(data)
-        return (name, self._mask_patterns(found.content).encode()) if found.format == "text" else header
+            return self.mask_quotation(data.decode(errors="replace")).encode()
+        value = text_or_bytes(data)
+        return self._mask_patterns(value.content).encode() if value.format == "text" else data
 
     def _mask_part(self, part: Any, depth: int) -> Any:
         if depth > DEPTH_MAX or isinstance(part, bytes):

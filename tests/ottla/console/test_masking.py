@@ -119,3 +119,9 @@ def test_rules_follow_records_into_other_topics(topic: str, headers: list[Header
 def test_a_node_does_not_start_with_invalid_rules(rules: str) -> None:
     with pytest.raises(ConfigurationError, match=r"console\.masking\.rules"):
         load(None, {}, [f"console.masking.rules={rules}"])
+
+
+def test_the_rules_apply_to_the_names_of_headers() -> None:
+    viewer = RecordViewer(WorkerSettings(masking_rules=[BY_FIELD, BY_PATTERN]))
+    record = record_of(b"{}", ("Card-Number", b"\xff5500"), ("card-4111", None), ("trace", b"7"))
+    assert viewer.visible_headers(record) == [("Card-Number", b"***"), ("card-***", None), ("trace", b"7")]
