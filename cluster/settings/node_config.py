@@ -232,7 +232,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         bool,
         Meta(
             description="Whether the web console has the page `/lab`, which kills, pauses and isolates nodes. Never "
-            "set it in production. `ottla local` sets it."
+            "set it in production. `ottla local` sets it, except with `--secure`."
         ),
     ] = False
     authorizer_class_name: Annotated[

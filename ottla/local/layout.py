@@ -126,8 +126,9 @@ def write_configs(
     security = SecurityFiles(folder)
     contents = []
     for node in made:
-        secured = security.node_settings(node.node_id, LISTENERS) if secure else {}
-        contents.append(_values(node, base_port, nodes, {**secured, **settings}))
+        # Users copy the files of a secure cluster to their own machines, where nobody must be able to kill nodes.
+        preset = security.node_settings(node.node_id, LISTENERS) if secure else {"lab.enable": True}
+        contents.append(_values(node, base_port, nodes, {**preset, **settings}))
     # Check the settings before the directory is created.
     load(None, {}, (f"{key}={value}" for key, value in contents[0].items()))
     if secure:
@@ -145,7 +146,7 @@ def write_configs(
     return made
 
 
-def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, str]) -> dict[str, Any]:
+def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, object]) -> dict[str, Any]:
     listeners = (
         f"GRPC://{HOST}:{base_port + node.node_id},"
         f"HTTP://{HOST}:{base_port + HTTP_OFFSET + node.node_id},"
@@ -157,7 +158,6 @@ def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, 
         "controller.quorum.voters": voters(base_port, nodes),
         "listeners": listeners,
         "log.dir": str(node.folder / f"node{node.node_id}"),
-        "lab.enable": True,
         **safe_defaults(nodes),
         **settings,
     }

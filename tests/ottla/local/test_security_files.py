@@ -28,6 +28,7 @@ def test_a_secure_cluster_has_no_insecure_listener_and_denies_by_default(tmp_pat
     config = load(one.node(1).config, {}, ())
     assert insecure_listeners(config) == {}
     assert (config.authorizer_class_name, config.allow_everyone_if_no_acl_found) == ("standard", False)
+    assert not config.lab_enable
     assert one.security.password_file.read_text() != other.security.password_file.read_text()
 
 
