@@ -77,7 +77,8 @@ class ClusterView:
         self._opener = ClientChannels()
         self._bootstrap, self.config = addresses_and_config(bootstrap, is_real=self._opener.reaches_brokers)
         self._guesses = ",".join(self._bootstrap) == DEFAULT_BOOTSTRAP
-        self._has_answer = False
+        self.has_reached_node = False
+        """Whether any node has ever responded, even with a refusal. Until then, the addresses may be wrong."""
         self._diagnosed: set[str] = set()
         if not self._bootstrap:
             raise NoBrokerError("no bootstrap address given; pass host:port[,host:port]")
@@ -253,7 +254,7 @@ class ClusterView:
         for address in addresses:
             try:
                 reply = await attempt(self.channel(address))
-                self._has_answer = True
+                self.has_reached_node = True
                 if not getattr(reply, "stale", False):
                     return reply
                 self._failed_at[address] = loop.time()
@@ -265,6 +266,7 @@ class ClusterView:
                     raise
                 self._failed_at[address] = loop.time()
                 if is_refusal(error):
+                    self.has_reached_node = True
                     refusals.append(f"{address} says: {error.details()}")
                 else:
                     silent.setdefault(plain_reason(error), []).append(address)
@@ -272,7 +274,7 @@ class ClusterView:
                         suspects.append(address)
         if stale is not None:
             return stale
-        if not self._has_answer and not refusals and self.uses_network:
+        if not self.has_reached_node and self.uses_network:
             await self._check_tls(suspects)
         raise _no_broker(refusals, silent)
 

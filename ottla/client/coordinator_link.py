@@ -68,7 +68,8 @@ class CoordinatorLink:
         """Send a request to the coordinator. Find the new coordinator and retry when it has moved.
 
         timeout_s: for one attempt. A long attempt ends early when the coordinator has moved. Raises BrokerError when
-        the coordinator refuses the request, and NoBrokerError when there is none for `max_wait_s`.
+        the coordinator refuses the request, and NoBrokerError when there is none for `max_wait_s`, or at once if no
+        node has ever responded.
         """
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + max_wait_s
@@ -78,7 +79,7 @@ class CoordinatorLink:
                 return await self._attempt_request(attempt, refusal, timeout_s)
             except ClientError as error:
                 moved = isinstance(error, NoBrokerError) or error.code in MOVED
-                if not moved or loop.time() > deadline_s:
+                if not moved or not self._view.has_reached_node or loop.time() > deadline_s:
                     raise
                 self.last_error = error
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))

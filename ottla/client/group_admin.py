@@ -42,7 +42,7 @@ class GroupAdmin:
                     return found.node_id
                 raise BrokerError(found.error)
             except ClientError as error:
-                if not error.retriable or loop.time() > deadline_s:
+                if not error.retriable or not self._view.has_reached_node or loop.time() > deadline_s:
                     raise
             except grpc.aio.AioRpcError as error:
                 raise BrokerError.of_call(error) from error
