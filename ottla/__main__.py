@@ -1,15 +1,43 @@
-"""Entry point of the `ottla` command and of `python -m ottla`."""
+"""Entry point of the `ottla` command and of `python -m ottla`.
+
+Ctrl-C ends a command with exit code 130 and without a traceback. Python raises KeyboardInterrupt wherever the signal
+finds the program: in an import, which may wrap it in another error, in a destructor, or in its own shutdown.
+"""
 
 import os
+import signal
+import sys
+
+INTERRUPTED = 130
+
+
+def _exit_interrupted(*_: object) -> None:
+    os._exit(INTERRUPTED)
+
+
+def _handle_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
+    if isinstance(unraisable.exc_value, KeyboardInterrupt):
+        _exit_interrupted()
+    sys.__unraisablehook__(unraisable)
 
 
 def main() -> None:
-    """Run the command. Ctrl-C while the modules load ends the process without a traceback."""
+    """Run the command. Only while it runs is there anything to clean up; before and after, Ctrl-C exits at once."""
+    # A shell starts background commands with SIGINT ignored.
+    while_running = signal.getsignal(signal.SIGINT)
+    otherwise = _exit_interrupted if while_running is signal.default_int_handler else while_running
+    signal.signal(signal.SIGINT, otherwise)
+    sys.unraisablehook = _handle_unraisable
+    from ottla.cli.main.program import main as run
+
     try:
-        from ottla.cli.main.program import main as run
+        try:
+            signal.signal(signal.SIGINT, while_running)
+            run()
+        finally:
+            signal.signal(signal.SIGINT, otherwise)
     except KeyboardInterrupt:
-        os._exit(130)
-    run()
+        _exit_interrupted()
 
 
 if __name__ == "__main__":

@@ -5,6 +5,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 
 def check(
@@ -30,13 +31,13 @@ def check(
     if json:
         common.print_json({"ok": not found.problems, **found._asdict()})
     elif not found.problems:
-        typer.echo(
+        echo(
             f"healthy: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
             f"and read back in {found.round_trip_s * 1000:.0f} ms"
         )
     else:
-        typer.echo(f"ottla: not healthy: {'; '.join(found.problems)}", err=True)
+        echo(f"ottla: not healthy: {'; '.join(found.problems)}", err=True)
     for warning in () if json else found.warnings:
-        typer.echo(f"ottla: {warning}", err=True)
+        echo(f"ottla: {warning}", err=True)
     if found.problems:
         raise typer.Exit(1)

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 from ottla.errors import OttlaError
 
 if TYPE_CHECKING:
@@ -61,12 +62,12 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         return
     _print_cluster(found, brokers)
     for each in advice:
-        typer.echo(each, err=True)
+        echo(each, err=True)
 
 
 def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
     controller = found.controller_id if found.controller_id >= 0 else "none"
-    typer.echo(
+    echo(
         f"cluster {found.cluster_id}  controller {controller}  metadata level {found.metadata_level}  "
         f"unclean elections {found.unclean_leader_elections}"
     )
@@ -79,13 +80,13 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
     )
     for each in brokers:
         if each["clock_off_ms"]:
-            typer.echo(_wrong_clock(each["node_id"], each["clock_off_ms"]), err=True)
+            echo(_wrong_clock(each["node_id"], each["clock_off_ms"]), err=True)
     if found.controller_id < 0:
-        typer.echo(
+        echo(
             f"No controller: too few voters are up. These are the last states known to node {found.node_id}.", err=True
         )
     elif found.stale:
-        typer.echo(
+        echo(
             f"Only node {found.node_id} responds, and it cannot reach the controller. These are the last known states.",
             err=True,
         )
@@ -174,7 +175,7 @@ def describe_quorum(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json
     if json:
         common.print_json(facts | {"replicas": members})
         return
-    typer.echo(
+    echo(
         f"leader {found.leader_id if found.leader_id >= 0 else 'none'}  term {found.term}  "
         f"committed {found.commit_index}  log {found.log_start_index} to {found.log_end_index}  "
         f"snapshot at {found.snapshot_index}"

@@ -17,6 +17,7 @@ import msgspec
 import typer
 from rich.console import Console
 
+from ottla.cli.terminal import as_line, echo
 from ottla.client import cluster_view
 from ottla.client.errors import plain_reason
 from ottla.errors import OttlaError
@@ -60,7 +61,7 @@ def ask(work: Coroutine[Any, Any, T]) -> T:
 
 def _still_waiting() -> None:
     if sys.stderr.isatty():
-        typer.echo("ottla: no response yet, still waiting (press Ctrl-C to stop)", err=True)
+        echo("ottla: no response yet, still waiting (press Ctrl-C to stop)", err=True)
 
 
 def run_with(runner: Callable[[Coroutine[Any, Any, T]], T], work: Coroutine[Any, Any, T]) -> T:
@@ -72,14 +73,14 @@ def guarded(work: Callable[[], T]) -> T:
     """Run a command that needs no event loop, or has its own."""
     try:
         return work()
-    except (BaseExceptionGroup, OttlaError, grpc.aio.AioRpcError, KeyboardInterrupt, OSError) as error:
+    except (BaseExceptionGroup, OttlaError, grpc.aio.AioRpcError, KeyboardInterrupt, typer.Abort, OSError) as error:
         _end(error)
 
 
 def _end(error: BaseException) -> NoReturn:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    if isinstance(error, KeyboardInterrupt):
+    if _is_interruption(error):
         raise typer.Exit(130)
     if isinstance(error, BrokenPipeError):
         # The reader of the output, such as `head`, has closed the pipe. Write nothing more, not even at exit.
@@ -90,6 +91,13 @@ def _end(error: BaseException) -> NoReturn:
     if isinstance(error, OttlaError | OSError):
         fail(str(error) or type(error).__name__)
     raise error
+
+
+def _is_interruption(error: BaseException) -> bool:
+    """Return whether Ctrl-C has caused an error. An import or a clean-up that it interrupts may raise another one."""
+    return isinstance(error, KeyboardInterrupt) or (
+        error.__context__ is not None and _is_interruption(error.__context__)
+    )
 
 
 def report_error(error: Exception) -> int:
@@ -103,13 +111,13 @@ def report_error(error: Exception) -> int:
         if debug:
             traceback.print_exception(bug)
         hint = "" if debug else "; set OTTLA_DEBUG=1 for a traceback"
-        typer.echo(f"ottla: this is a bug in Ottla: {type(bug).__name__}: {bug}{hint}", err=True)
+        echo(f"ottla: this is a bug in Ottla: {type(bug).__name__}: {bug}{hint}", err=True)
         return 1
 
 
 def fail(message: str) -> NoReturn:
     """Print one line on standard error, and exit with code 1."""
-    typer.echo(f"ottla: {message}", err=True)
+    echo(f"ottla: {message}", err=True)
     raise typer.Exit(1)
 
 
@@ -126,7 +134,7 @@ def report(json: bool, facts: Any, *lines: str) -> None:
         print_json(facts)
     else:
         for line in lines:
-            typer.echo(line)
+            echo(line)
 
 
 def _named(value: Any) -> Any:
@@ -151,7 +159,7 @@ def print_table(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Non
         table.add_column(column, overflow="fold")
     for row in rows:
         # Not as str, because rich drops text in brackets.
-        table.add_row(*(Text("-" if cell is None else str(cell)) for cell in row))
+        table.add_row(*(Text("-" if cell is None else as_line(str(cell))) for cell in row))
     Console(soft_wrap=False).print(table)
 
 
@@ -159,14 +167,14 @@ def print_lines(columns: Sequence[str], rows: Sequence[Sequence[object]]) -> Non
     """Print a table with one line per row. At a terminal the last column is truncated; a pipe gets all of it."""
     from rich.cells import cell_len, set_cell_size
 
-    table = [columns, *([str(cell) for cell in row] for row in rows)]
+    table = [columns, *([as_line(str(cell)) for cell in row] for row in rows)]
     widths = [max(map(cell_len, column)) for column in zip(*table, strict=True)]
     limit = shutil.get_terminal_size().columns if sys.stdout.isatty() else None
     for row in table:
         line = "  ".join(map(set_cell_size, row, widths)).rstrip()
         if limit is not None and cell_len(line) > limit:
             line = f"{set_cell_size(line, limit - 1)}…"
-        typer.echo(line)
+        echo(line)
 
 
 @contextmanager
@@ -201,9 +209,9 @@ def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) ->
         print_json([{"name": name, done: not why, "error": why} for name, why in results])
     for name, why in results:
         if why:
-            typer.echo(f"ottla: {name}: {why}", err=True)
+            echo(f"ottla: {name}: {why}", err=True)
         elif not json:
-            typer.echo(f"{done} {name}")
+            echo(f"{done} {name}")
     if any(why for _, why in results):
         raise typer.Exit(1)
 

@@ -8,6 +8,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import topic_names
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -52,7 +53,7 @@ def elect(
     if json:
         common.print_json(rows)
     elif not rows:
-        typer.echo("no partition needs an election")
+        echo("no partition needs an election")
     else:
         common.print_table(
             ["PARTITION", "LEADER", "RESULT"],
@@ -85,7 +86,7 @@ async def _elect(
 
 def _ask(wanted: Sequence[tuple[str, int]]) -> None:
     names = ", ".join(f"{topic}-{number}" for topic, number in wanted)
-    typer.echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
+    echo(f"Unclean election in {names}: records that only the dead replicas hold are permanently lost.", err=True)
     if not sys.stdin.isatty():
         common.fail("an unclean election needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):

@@ -9,6 +9,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Group, group_names
+from ottla.cli.terminal import as_line, echo
 
 app = typer.Typer(no_args_is_help=True, help="Show consumer groups, and change their offsets.")
 
@@ -69,7 +70,7 @@ def list_(
         )
     else:
         for each, _ in found:
-            typer.echo(each.group_id)
+            echo(as_line(each.group_id))
 
 
 async def _retries(admin: Any, group: str) -> int:

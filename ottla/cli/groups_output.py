@@ -4,8 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-import typer
-
+from ottla.cli.terminal import echo
 from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.records import TopicPartition
 
@@ -19,8 +18,8 @@ def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) 
     else:
         _offsets(facts, verbose=verbose)
     for sentence in why:
-        typer.echo(f"{facts.group_id}: {sentence}")
-    typer.echo("")
+        echo(f"{facts.group_id}: {sentence}")
+    echo("")
 
 
 def _state(facts: GroupFacts) -> None:
@@ -115,7 +114,7 @@ def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     widths = [max(len(line[column]) for line in lines) for column in range(len(heads))]
     for line in lines:
         cells = (cell.ljust(width) for cell, width in zip(line, widths, strict=True))
-        typer.echo("  ".join(cells).rstrip())
+        echo("  ".join(cells).rstrip())
 
 
 def _known(number: int) -> int | None:

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 
 def health(
@@ -22,7 +23,7 @@ def health(
     instead.
     """
     status = common.run(_status(address))
-    typer.echo(status)
+    echo(status)
     if status != "SERVING":
         raise typer.Exit(1)
 

@@ -3,6 +3,7 @@
 import re
 from typing import Any, BinaryIO
 
+from ottla.cli.terminal import for_output
 from ottla.client.json_records import encode
 from ottla.client.records import ConsumerRecord
 
@@ -28,7 +29,8 @@ class Printer:
         if self._json:
             self._out.write(encode(record) + b"\n")
         else:
-            self._out.write(b"".join(part if isinstance(part, bytes) else part(record) for part in self._parts))
+            parts = (part if isinstance(part, bytes) else for_output(part(record)) for part in self._parts)
+            self._out.write(b"".join(parts))
         self._out.flush()
 
 

@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import topic_names
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -118,16 +119,16 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
     for row in rows:
         name = f"{row['topic']}-{row['partition']}"
         if row["error"]:
-            typer.echo(f"ottla: {row['error']}", err=True)
+            echo(f"ottla: {row['error']}", err=True)
         elif cancel:
-            typer.echo(f"{name}: the move is cancelled")
+            echo(f"{name}: the move is cancelled")
         else:
             done = "is on" if waited else "moves to"
-            typer.echo(f"{name} {done} {_text(row['replicas'])}")
+            echo(f"{name} {done} {_text(row['replicas'])}")
     if not rows:
-        typer.echo("nothing to move")
+        echo("nothing to move")
     elif not cancel and not waited and not all(row["error"] for row in rows):
-        typer.echo("`ottla topics reassignments` shows the progress")
+        echo("`ottla topics reassignments` shows the progress")
 
 
 def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
@@ -143,7 +144,7 @@ def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: 
     if json:
         common.print_json(rows)
     elif not rows:
-        typer.echo("no ongoing moves")
+        echo("no ongoing moves")
     else:
         common.print_table(
             ["PARTITION", "REPLICAS", "ADDING", "REMOVING", "CAUGHT UP"],

@@ -13,6 +13,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import topic_names
 from ottla.cli.lines import lines
+from ottla.cli.terminal import echo
 
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", autocompletion=topic_names)]
 Tombstones = Annotated[
@@ -110,7 +111,7 @@ def produce(
 
     sent = common.run(work())
     if not json:
-        typer.echo(f"sent {sent} record{'s' * (sent != 1)} to {topic}", err=True)
+        echo(f"sent {sent} record{'s' * (sent != 1)} to {topic}", err=True)
 
 
 async def _settle(producer: Any, pending: Any, json: bool) -> None:
@@ -119,7 +120,7 @@ async def _settle(producer: Any, pending: Any, json: bool) -> None:
         await _await_delivery(producer, delivery)
         found = await delivery
         if json:
-            typer.echo(f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}')
+            echo(f'{{"topic":"{found.topic}","partition":{found.partition},"offset":{found.offset}}}')
 
 
 async def _await_delivery(producer: Any, delivery: Any) -> None:
@@ -130,7 +131,7 @@ async def _await_delivery(producer: Any, delivery: Any) -> None:
         return
     done, _ = await asyncio.wait([delivery.batch.done], timeout=MAX_WAIT_S)
     if not done:
-        typer.echo(f"ottla: waiting for acknowledgement: {producer.trouble or 'no response yet'}", err=True)
+        echo(f"ottla: waiting for acknowledgement: {producer.trouble or 'no response yet'}", err=True)
 
 
 def _split(line: bytes, separator: str, before: int) -> tuple[bytes | None, bytes]:

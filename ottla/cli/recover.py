@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.kraft.recovery import Survivor
@@ -65,7 +66,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
     finally:
         lock.release_lock()
         disk.close_disk()
-    typer.echo(
+    echo(
         f"node {settings.node_id} is now the only voter: start it, then the others, which join it automatically",
         err=json,
     )
@@ -97,7 +98,7 @@ def _print_metadata(node_id: int, found: "Survivor", *, json: bool) -> None:
 
 
 def _ask(node_id: int) -> None:
-    typer.echo(
+    echo(
         "All later changes are lost, unless another remaining node has a longer log (use --look there): "
         "topics, settings and the states of replicas. Stop all remaining voters first.",
         err=True,

@@ -8,6 +8,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.groups import AllGroups, Groups, names, need_groups, now_ms, topics_wanted
+from ottla.cli.terminal import echo, write_data
 
 Topics = Annotated[
     list[str] | None,
@@ -86,7 +87,7 @@ def reset_offsets(
     several = len({each.group_id for each in found}) > 1
     _show(found, exported(found, with_group=several), export, json)
     if not execute and not dry_run and not export and not json:
-        typer.echo("no offset was changed: add --execute to apply the plan", err=True)
+        echo("no offset was changed: add --execute to apply the plan", err=True)
 
 
 class WantedReset(NamedTuple):
@@ -185,7 +186,7 @@ def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:
             ]
         )
     elif export:
-        typer.echo(csv, nl=False)
+        write_data(csv)
     else:
         common.print_table(
             ["GROUP", "TOPIC", "PARTITION", "OLD-OFFSET", "NEW-OFFSET"],
@@ -193,4 +194,4 @@ def _show(found: list[Any], csv: str, export: bool, json: bool) -> None:
         )
         for each in found:
             if each.note:
-                typer.echo(f"{each.where.topic}-{each.where.partition}: {each.note}", err=True)
+                echo(f"{each.where.topic}-{each.where.partition}: {each.note}", err=True)

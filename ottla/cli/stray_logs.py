@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import human
 
 if TYPE_CHECKING:
@@ -31,7 +32,7 @@ def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
         common.print_json([_facts(each) for each in found.copies])
         return
     if not found.copies:
-        typer.echo("there are no stray logs", err=True)
+        echo("there are no stray logs", err=True)
         return
     common.print_table(
         ["TOPIC", "PARTITION", "NODE", "RECORDS", "SIZE", "PROBLEM"],
@@ -120,7 +121,7 @@ def _survey(bootstrap: str) -> "StrayLogSurvey":
     found = common.ask(work())
     if found.silent:
         nodes = ", ".join(map(str, found.silent))
-        typer.echo(f"ottla: no response from node {nodes}: its stray logs are unknown", err=True)
+        echo(f"ottla: no response from node {nodes}: its stray logs are unknown", err=True)
     return found
 
 

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 import msgspec
-import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB")
 
@@ -35,7 +35,7 @@ def topic_sizes(bootstrap: str, *, exclude_internal: bool) -> list[TopicSize]:
             logs, silent = await _logs(admin)
             if silent:
                 nodes = ", ".join(map(str, silent))
-                typer.echo(f"ottla: no response from node {nodes}: some sizes are unknown", err=True)
+                echo(f"ottla: no response from node {nodes}: some sizes are unknown", err=True)
             return [_size(each, logs.get(each.name, []), silent) for each in topics]
 
     return common.ask(work())

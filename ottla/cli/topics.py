@@ -8,6 +8,7 @@ from ottla.cli import common
 from ottla.cli.completion import topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.records import Topic
+from ottla.cli.terminal import echo
 from ottla.cli.topic_sizes import table, topic_sizes
 
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")
@@ -67,9 +68,9 @@ def create(
     if json:
         common.print_json({"topic": topic, "created": created is not None} | (_created(created) if created else {}))
     elif created is None:
-        typer.echo(f"{topic} already exists")
+        echo(f"{topic} already exists")
     else:
-        typer.echo(_created_text(topic, created))
+        echo(_created_text(topic, created))
 
 
 def _created_text(topic: str, created: Any) -> str:
@@ -120,7 +121,7 @@ def list_(
         common.print_json(names)
     else:
         for name in names:
-            typer.echo(name)
+            echo(name)
 
 
 @app.command()
@@ -157,7 +158,7 @@ def _print_topics(shown: list[tuple[Any, list[Any]]]) -> None:
     for each, partitions in shown:
         configs = ",".join(f"{key}={value}" for key, value in sorted(each.configs.items()))
         replicas = len(each.partitions[0].replicas) if each.partitions else 0
-        typer.echo(
+        echo(
             f"{each.name}  id {each.topic_id}  partitions {len(each.partitions)}  replicas {replicas}"
             + (f"  {configs}" if configs else "")
         )
@@ -272,7 +273,7 @@ def delete(
     )
     refused = [each["error"] for each in facts if "error" in each]
     for why in refused:
-        typer.echo(f"ottla: {why}", err=True)
+        echo(f"ottla: {why}", err=True)
     if refused:
         raise typer.Exit(1)
 

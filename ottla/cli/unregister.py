@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -36,7 +37,7 @@ def unregister(
     left = common.ask(work())
     common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
-        typer.echo(
+        echo(
             f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` moves them", err=True
         )
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo, write_data
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.errors import OttlaError
 
@@ -42,13 +43,13 @@ def _exit_codes() -> Iterator[None]:
     except (OttlaError, OSError) as error:
         if isinstance(error, BrokenPipeError):
             raise
-        typer.echo(f"ottla: {error}", err=True)
+        echo(f"ottla: {error}", err=True)
         raise typer.Exit(2) from None
     except (typer.Exit, typer.Abort, typer.BadParameter):
         raise
     except Exception as error:  # noqa: BLE001 - it is printed
         traceback.print_exception(error)
-        typer.echo(f"ottla: inconclusive, because the test itself has failed: {error!r}", err=True)
+        echo(f"ottla: inconclusive, because the test itself has failed: {error!r}", err=True)
         raise typer.Exit(3) from None
 
 
@@ -142,7 +143,7 @@ def scenarios(
     if json:
         common.print_json(found)
     elif name:
-        typer.echo(scenario_text(found[0]), nl=False)
+        write_data(scenario_text(found[0]))
     else:
         common.print_table(("NAME", "DESCRIPTION"), [(each.name, each.description) for each in found])
 

@@ -20,6 +20,7 @@ from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
 from ottla.cli.chaos.live import show_progress
 from ottla.cli.chaos.output import judge_and_report
+from ottla.cli.terminal import echo
 from ottla.concurrency import run_until_first_ends
 
 INTERRUPTED = 130
@@ -32,8 +33,8 @@ def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -
     lines = [f"  at {each.at:5.0f} s or later: {each.kind} on {each.role} for {each.seconds:g} s" for each in plan]
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
-    typer.echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
-    typer.echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
+    echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
+    echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
     if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
         raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")
 
@@ -54,7 +55,7 @@ def run_and_report(scenario: ChaosScenario, target: ChaosTarget, out: Path, *, j
 async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple[History, bool]:
     run = ChaosRun(scenario, target, f"ottla-chaos-{secrets.token_hex(4)}")
     clear_reports(out)
-    typer.echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
+    echo(f"{scenario.name} on {target.description} for {scenario.seconds:g} s, seed {scenario.seed}", err=True)
     seed = [] if any(each.startswith("--seed") for each in sys.argv) else ["--seed", str(scenario.seed)]
     environment = {"command": shlex.join(["ottla", *sys.argv[1:], *seed])} | describe_host("confluent-kafka")
     interrupted = asyncio.Event()
@@ -65,7 +66,7 @@ async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple
     async def wait_for_signal() -> None:
         await interrupted.wait()
         run.recorder.record(RunAborted(run.recorder.now(), "it was interrupted"))
-        typer.echo("interrupted: ending all faults", err=True)
+        echo("interrupted: ending all faults", err=True)
 
     await run_until_first_ends(
         run.execute(environment),
@@ -75,5 +76,5 @@ async def _run(scenario: ChaosScenario, target: ChaosTarget, out: Path) -> tuple
         run.recorder.write_continuously(out / HISTORY),
     )
     for each in run.leftovers:
-        typer.echo(f"ottla: {each}", err=True)
+        echo(f"ottla: {each}", err=True)
     return History(run.recorder.events), interrupted.is_set()

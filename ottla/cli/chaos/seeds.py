@@ -12,7 +12,6 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import msgspec
-import typer
 from msgspec.structs import replace
 
 import ottla
@@ -25,6 +24,7 @@ from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.scenario_files import load_scenario
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 LISTED_MAX = 20
 
@@ -51,7 +51,7 @@ def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None
     first, results = scenario.seed or 0, finished_seeds(scenario, state)
     missing = [replace(scenario, seed=seed) for seed in range(first, first + count) if seed not in results]
     if len(missing) < count:
-        typer.echo(f"{count - len(missing):,} finished seeds were read from {state}", err=True)
+        echo(f"{count - len(missing):,} finished seeds were read from {state}", err=True)
     key = _key(scenario) if state is not None else ""
     with common.progress_bar(f"seeds {first} to {first + count - 1}", len(missing)) as advance:
         for result in _run_all(missing, min(jobs, len(missing))):
@@ -132,10 +132,10 @@ def report_seeds(
     command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
     if not json:
         for each in results if len(results) == 1 else bad[:LISTED_MAX]:
-            typer.echo(f"seed {each.seed}: {each.explanation}")
+            echo(f"seed {each.seed}: {each.explanation}")
         virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
         faults = sum(sum(each.faults.values()) for each in results)
-        typer.echo(
+        echo(
             f"{worst.result.upper()}: {len(results) - len(bad):,} of {len(results):,} seeds passed, with "
             f"{faults:,} faults in {virtual_s / 60:,.0f} min of cluster time "
             f"({virtual_s / cpu_s:.0f} times real time per core)."

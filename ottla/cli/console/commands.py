@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 
 Urls = Annotated[
     str,
@@ -31,7 +32,7 @@ def top(
 
     client = ConsoleApiClient.of_cluster(bootstrap, url)
     if json:
-        typer.echo(client.get_json("/overview"), nl=False)
+        sys.stdout.buffer.write(client.get_json("/overview"))
     elif once or not sys.stdout.isatty():
         TopScreen(client).print_once()
     else:
@@ -57,6 +58,6 @@ def report(
     bundle.collect_files()
     bundle.write_archive(path)
     for part, reason in () if json else bundle.missing.items():
-        typer.echo(f"ottla: {part} is missing: {reason}", err=True)
+        echo(f"ottla: {part} is missing: {reason}", err=True)
     facts = {"file": str(path), "nodes": bundle.nodes, "missing": bundle.missing}
     common.report(json, facts, f"wrote {path} with the files of node {', '.join(map(str, bundle.nodes)) or '-'}")

@@ -11,6 +11,7 @@ from rich.table import Table
 from rich.text import Text
 
 from ottla.cli.console.api_client import ConsoleApiClient, ConsoleUnreachableError
+from ottla.cli.terminal import as_line
 from ottla.cluster.console.views.overview_responses import Overview, OverviewHistory
 
 REFRESH_S = 1.0
@@ -54,7 +55,7 @@ class TopScreen:
 
 def _plain(text: str, style: str = "") -> Text:
     """Return a text without control characters: clients choose the names of groups."""
-    return Text("".join(each if each.isprintable() else "?" for each in text), style)
+    return Text(as_line(text), style)
 
 
 def _health(overview: Overview, url: str) -> Iterable[Text]:

@@ -14,6 +14,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.records import milliseconds
+from ottla.cli.terminal import echo
 from ottla.durations import DurationError, seconds
 from ottla.errors import OttlaError
 from ottla.retries.core.dead_letter_index import DeadLetterStatus
@@ -94,7 +95,7 @@ def show(
     if json:
         common.print_json(dead_letters_output.facts(entry, dead_letter))
     else:
-        typer.echo("\n".join(dead_letters_output.format_entry(entry, dead_letter)))
+        echo("\n".join(dead_letters_output.format_entry(entry, dead_letter)))
 
 
 @app.command()
@@ -219,14 +220,14 @@ async def _named(dead_letters: "OpenDeadLetters", numbers: Sequence[int]) -> "li
     found = [(await dead_letters.dead_letter(each))[0] for each in numbers]
     for each in found:
         if each.status is not DeadLetterStatus.WAITING:
-            typer.echo(f"ottla: dead letter {each.number} was already {each.status.value}", err=True)
+            echo(f"ottla: dead letter {each.number} was already {each.status.value}", err=True)
     return [each for each in found if each.status is DeadLetterStatus.WAITING]
 
 
 def _ask(verdict: DeadLetterVerdict, group: str, found: "Sequence[DeadLetterEntry]") -> None:
     topics = ", ".join(sorted({each.origin.topic for each in found}))
     what = "will be processed again" if verdict is DeadLetterVerdict.REDRIVEN else "are discarded"
-    typer.echo(f"{_count_text(len(found))} of group {group}, from {topics}, {what}.", err=True)
+    echo(f"{_count_text(len(found))} of group {group}, from {topics}, {what}.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):
@@ -245,9 +246,9 @@ async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any]
             try:
                 count = await dead_letters.redrive(await dead_letters.find(**wanted))
             except OttlaError as error:
-                typer.echo(f"ottla: {error}", err=True)
+                echo(f"ottla: {error}", err=True)
             else:
-                typer.echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
+                echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
             with suppress(TimeoutError):
                 async with asyncio.timeout(every_s):
                     await stopped.wait()

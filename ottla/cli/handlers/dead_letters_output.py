@@ -7,6 +7,7 @@ from typing import Any
 import msgspec
 
 from ottla.cli import common
+from ottla.cli.terminal import as_line
 from ottla.client.json_records import plain
 from ottla.retries.core.dead_letter_index import DeadLetterEntry
 from ottla.retries.core.dead_letter_records import DeadLetterRecord
@@ -97,11 +98,6 @@ def as_time(since_1970_ms: int) -> str:
 def key_text(data: bytes | None) -> str:
     """Decode a key or a header."""
     return "-" if data is None else data.decode(errors="backslashreplace")
-
-
-def as_line(text: str) -> str:
-    """Escape control characters, so that untrusted text cannot affect the terminal."""
-    return "".join(each if each.isprintable() else " " for each in text)
 
 
 def _hexadecimal(value: bytes) -> str:

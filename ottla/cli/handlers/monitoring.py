@@ -4,11 +4,11 @@ import logging
 import sys
 
 import structlog
-import typer
 
 from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.cli import common
 from ottla.cli.handlers.worker_pool import ServedApp
+from ottla.cli.terminal import echo
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
@@ -85,7 +85,7 @@ class Monitoring:
             {"/livez": AppLivePage(served), "/readyz": AppReadyPage(served), "/metrics": AppMetricsPage(served)},
         )
         host = host or "127.0.0.1"
-        typer.echo(f"ottla: http://{host}:{self._listener.port} serves /livez, /readyz and /metrics", err=True)
+        echo(f"ottla: http://{host}:{self._listener.port} serves /livez, /readyz and /metrics", err=True)
 
     async def run(self) -> None:
         """Serve until cancelled."""

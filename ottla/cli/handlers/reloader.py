@@ -3,11 +3,10 @@
 import asyncio
 from pathlib import Path
 
-import typer
-
 from ottla.app.monitoring.metrics import AppReport
 from ottla.cli.handlers.worker import ExitCode
 from ottla.cli.handlers.worker_pool import WorkerPool
+from ottla.cli.terminal import echo
 from ottla.errors import ErrorCode, OttlaError
 
 
@@ -43,7 +42,7 @@ class Reloader:
             if changes is None:
                 return ended
             names = sorted({str(Path(path).relative_to(self._folder)) for _, path in changes})
-            typer.echo(f"ottla: {', '.join(names)} changed, restarting", err=True)
+            echo(f"ottla: {', '.join(names)} changed, restarting", err=True)
             self._pool = WorkerPool(self._target, self._count)
 
     async def report(self) -> AppReport:

@@ -9,6 +9,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
@@ -76,7 +77,7 @@ def show(
     if json:
         common.print_json(retries_output.facts(found, record))
     else:
-        typer.echo("\n".join(retries_output.format_retry(found, record, now_ms)))
+        echo("\n".join(retries_output.format_retry(found, record, now_ms)))
 
 
 @app.command(name="retry-now")
@@ -160,7 +161,7 @@ async def _find(
 
 
 def _confirm(group: str, count: int) -> None:
-    typer.echo(f"{_count_text(count)} of group {group} will be dead letters.", err=True)
+    echo(f"{_count_text(count)} of group {group} will be dead letters.", err=True)
     if not sys.stdin.isatty():
         common.fail("this needs confirmation, and standard input is not a terminal; use --yes")
     if not typer.confirm("Continue?", err=True):

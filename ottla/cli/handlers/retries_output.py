@@ -3,10 +3,9 @@
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-import typer
-
 from ottla.cli import common
-from ottla.cli.handlers.dead_letters_output import as_line, as_time, key_text, shown
+from ottla.cli.handlers.dead_letters_output import as_time, key_text, shown
+from ottla.cli.terminal import as_line, echo
 from ottla.client.json_records import plain
 from ottla.dead_letters.pending_retries import PendingRetry
 from ottla.records.record import Record
@@ -27,7 +26,7 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
         ],
     )
     if any(each.state == OUTAGE for each in retries):
-        typer.echo(
+        echo(
             "The handler fails for most keys. This is treated as an outage: one record at a time is tried, and none is "
             f"given up; `ottla retries give-up {group}` does so."
         )

@@ -10,12 +10,12 @@ from enum import IntEnum
 from pathlib import Path
 
 import msgspec
-import typer
 
 from ottla.app.app import App
 from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.user_trace import user_trace
 from ottla.cli.handlers.loading import NoAppError, load
+from ottla.cli.terminal import echo
 from ottla.errors import OttlaError
 
 log = logging.getLogger("ottla")
@@ -67,7 +67,7 @@ def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
     try:
         app = load(target)
     except NoAppError as error:
-        typer.echo(f"ottla: {error}", err=True)
+        echo(f"ottla: {error}", err=True)
         return ExitCode.UNSERVABLE
     except Exception as error:  # noqa: BLE001 - the app's module may raise anything
         print(user_trace(error), end="", file=sys.stderr)
@@ -75,7 +75,7 @@ def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:
     try:
         app.check()
     except AppError as error:
-        typer.echo(f"ottla: {error}", err=True)
+        echo(f"ottla: {error}", err=True)
         return ExitCode.UNSERVABLE
     # This has no effect if the app's module has configured logging itself.
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)-7s %(name)s: %(message)s")
@@ -94,7 +94,7 @@ def _print(error: Exception) -> None:
     while isinstance(error, ExceptionGroup):
         error = error.exceptions[0]
     if isinstance(error, OttlaError):
-        typer.echo(f"ottla: {error}", err=True)
+        echo(f"ottla: {error}", err=True)
     else:
         print(user_trace(error), end="", file=sys.stderr)
 

@@ -8,13 +8,13 @@ from contextlib import ExitStack
 from typing import Protocol
 
 import msgspec
-import typer
 from msgspec import structs
 
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
 from ottla.cli.handlers.worker import ExitCode
+from ottla.cli.terminal import echo
 from ottla.concurrency import run_until_first_ends
 from ottla.retries.core.policy import Exponential
 
@@ -118,7 +118,7 @@ class WorkerProcess:
             else:
                 unanswered = 0
                 await asyncio.sleep(RESPONSE_S)
-        typer.echo(
+        echo(
             f"ottla: process {self.process.pid} has not responded for {BLOCKED_MAX_S:g} s and is killed. If a call "
             "holds the GIL for so long, run it in another process",
             err=True,
@@ -208,7 +208,7 @@ class WorkerPool:
                 return
             deaths = 1 if clock.time() - began_s > WELL_AGAIN_S else deaths + 1
             pause_s = PAUSES.after(deaths) / 1000
-            typer.echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
+            echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
             await self._pause(pause_s)
 
     async def _run_worker(self) -> int:

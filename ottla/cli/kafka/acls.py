@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING
 import typer
 
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.cli.security.acl_options import why_never_matching
+from ottla.cli.terminal import echo
 from ottla.client.security.acl_roles import CLUSTER_NAME, CONSUMING, PRODUCING, acl_operation
 from ottla.v1 import admin_pb2 as pb
 
@@ -50,6 +52,8 @@ def kafka_acls(context: typer.Context) -> None:
         acls = [acl for pattern in patterns for acl in _acls(asked, pattern)]
     except ValueError as error:
         made.error(str(error))
+    if asked.add and (reason := why_never_matching(acls)):
+        made.error(reason)
     if asked.remove and not asked.force:
         what = "the ACLs that match these options" if acls else "all ACLs of these resources"
         if not typer.confirm(f"Are you sure you want to delete {what}?"):
@@ -130,7 +134,7 @@ async def _list(admin: "Admin", patterns: Sequence[pb.Acl], principals: Sequence
     if not principals:
         _print("Current ACLs", found)
     for principal in principals:
-        typer.echo(f"ACLs for principal `{principal}`")
+        echo(f"ACLs for principal `{principal}`")
         _print("Current ACLs", [acl for acl in found if acl.principal == principal])
 
 
@@ -145,4 +149,4 @@ def _print(title: str, acls: Sequence[pb.Acl]) -> None:
         entry = f"\t(principal={acl.principal}, host={acl.host}, operation={operation}, permissionType={permission})"
         lines.setdefault(resource, {})[entry] = None
     for resource, entries in lines.items():
-        typer.echo("\n".join((f"{title} for resource `{resource}`:", *entries, "")))
+        echo("\n".join((f"{title} for resource `{resource}`:", *entries, "")))

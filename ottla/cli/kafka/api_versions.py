@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.kafka.options import client_config, parser
+from ottla.cli.terminal import echo
 from ottla.client.errors import NoBrokerError
 from ottla.client.kafka.login import logged_in
 from ottla.client.security.client_config import COMMAND_CONFIG
@@ -52,8 +53,8 @@ async def _print_versions(asked: argparse.Namespace) -> None:
         ranges = {each.api_key: (each.min_version, each.max_version) for each in found.api_keys}
         lines = [_line(key, ranges.get(key)) for key in sorted(NAMES.keys() | ranges.keys())]
         rack = broker.rack or "null"
-        typer.echo(f"{address} (id: {broker.node_id} rack: {rack} isFenced: false) -> (")
-        typer.echo(",\n".join(lines) + "\n)")
+        echo(f"{address} (id: {broker.node_id} rack: {rack} isFenced: false) -> (")
+        echo(",\n".join(lines) + "\n)")
 
 
 async def _brokers(bootstrap: str) -> list[MetadataResponseBroker]:

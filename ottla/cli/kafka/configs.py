@@ -10,6 +10,7 @@ import typer
 from ottla.cli.kafka import quotas, scram
 from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
+from ottla.cli.terminal import echo
 from ottla.client.security.passwords import MECHANISMS
 
 if TYPE_CHECKING:
@@ -79,7 +80,7 @@ async def _work(listeners: str, wanted: Entities, asked: argparse.Namespace, add
 async def _alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
     resource = _resource(wanted.kind, wanted.name or "")
     await admin.alter_configs(resource, set_=added, unset=deleted)
-    typer.echo(wanted.completed)
+    echo(wanted.completed)
     return 0
 
 
@@ -87,19 +88,19 @@ async def _describe(admin: "Admin", wanted: Entities, *, everything: bool) -> in
     kind, name = wanted.kind, wanted.name
     known = await _known(admin, kind) if name is None or (name and not everything) else []
     if name and not everything and name not in known:
-        typer.echo(f"The {kind[:-1]} '{name}' doesn't exist and doesn't have dynamic config.")
+        echo(f"The {kind[:-1]} '{name}' doesn't exist and doesn't have dynamic config.")
         return 0
     for each in known if name is None else [name]:
         found = await admin.configs(_resource(kind, each))
         if each:
             what = "All" if everything else "Dynamic"
-            typer.echo(f"{what} configs for {kind[:-1]} {each} are:")
+            echo(f"{what} configs for {kind[:-1]} {each} are:")
         else:
-            typer.echo(f"Default configs for {kind} in the cluster are:")
+            echo(f"Default configs for {kind} in the cluster are:")
         own = OWN_SOURCES[kind] if each else "cluster"
         for entry in sorted(found, key=lambda one: one.name):
             if everything or _source(entry.source) == own:
-                typer.echo(_line(entry))
+                echo(_line(entry))
     return 0
 
 

@@ -20,6 +20,7 @@ from ottla.cli.kafka.options import (
     property_file,
     unescaped,
 )
+from ottla.cli.terminal import echo, for_output
 from ottla.client.errors import ClientError
 from ottla.client.records import ConsumerRecord
 
@@ -105,11 +106,11 @@ async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> 
                     break
                 for record in records:
                     if asked.formatter != NOTHING:
-                        sys.stdout.buffer.write(formatted(record, asked.property))
+                        sys.stdout.buffer.write(for_output(formatted(record, asked.property)))
                     count += 1
                 sys.stdout.buffer.flush()
     finally:
-        typer.echo(f"Processed a total of {count} messages", err=True)
+        echo(f"Processed a total of {count} messages", err=True)
     return 0
 
 

@@ -12,6 +12,7 @@ from ottla.cli import common
 from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.kafka.metadata_json import entry, has_secrets
 from ottla.cli.kafka.options import IGNORED, Parser, last_word
+from ottla.cli.terminal import write_data
 from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, validate_batch
 from ottla.records.compression import codec, decompress
@@ -99,7 +100,7 @@ class Dump:
                 if record.offset != last + 1:
                     self._gaps.setdefault(path, []).append((last, record.offset))
                 last = record.offset
-                print("|" + self._record(header, record))
+                write_data(f"|{self._record(header, record)}\n")
         except OttlaError as error:
             print(f"| the records cannot be read: {error}")
         return last

@@ -9,6 +9,7 @@ import typer
 
 from ottla.cli.groups import STATES, TYPES
 from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
+from ottla.cli.terminal import echo, write_data
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
@@ -56,7 +57,7 @@ async def _list(listeners: str, asked: argparse.Namespace) -> int:
         found = await admin.groups(_words(asked.state), _words(asked.type))
     if asked.state is None and asked.type is None:
         for each in found:
-            typer.echo(each.group_id)
+            echo(each.group_id)
         return 0
     heads = ["GROUP"] + ["TYPE"] * (asked.type is not None) + ["STATE"] * (asked.state is not None)
     _columns(
@@ -88,17 +89,17 @@ async def _describe(listeners: str, asked: argparse.Namespace) -> int:
             except BrokerError as error:
                 if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
                     raise
-                typer.echo(f"Error: Consumer group '{name}' does not exist.", err=True)
+                echo(f"Error: Consumer group '{name}' does not exist.", err=True)
                 code = 1
                 continue
             if not facts.members:
-                typer.echo(f"\nConsumer group '{name}' has no active members.", err=True)
+                echo(f"\nConsumer group '{name}' has no active members.", err=True)
             _show(facts, asked)
     return code
 
 
 def _show(facts: Any, asked: argparse.Namespace) -> None:
-    typer.echo("")
+    echo("")
     if asked.state is not None:
         _columns(
             ("GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", "#MEMBERS"),
@@ -144,7 +145,7 @@ def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     ]
     widths[-1] = 0
     for line in lines:
-        typer.echo(" ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)))
+        echo(" ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)))
 
 
 async def _delete(listeners: str, asked: argparse.Namespace) -> int:
@@ -161,9 +162,9 @@ async def _delete(listeners: str, asked: argparse.Namespace) -> int:
             except BrokerError as error:
                 failed.append(f"* Group '{name}' could not be deleted due to: {error}")
     if failed:
-        typer.echo("\n".join(["Error: Deletion of some consumer groups failed:", *failed]), err=True)
+        echo("\n".join(["Error: Deletion of some consumer groups failed:", *failed]), err=True)
     if done:
-        typer.echo(f"Deletion of requested consumer groups ({', '.join(done)}) was successful.")
+        echo(f"Deletion of requested consumer groups ({', '.join(done)}) was successful.")
     return bool(failed)
 
 
@@ -201,11 +202,11 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
         from ottla.client.offset_reset import exported
 
         several = len({each.group_id for each in moves}) > 1
-        typer.echo(exported(moves, with_group=several), nl=False)
+        write_data(exported(moves, with_group=several))
         return
     if not asked.execute and not asked.dry_run:
-        typer.echo("WARN: No action will be performed as the --execute option is missing.", err=True)
-    typer.echo("")
+        echo("WARN: No action will be performed as the --execute option is missing.", err=True)
+    echo("")
     _columns(
         ("GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"), [(each.group_id, *each.where, each.after) for each in moves]
     )

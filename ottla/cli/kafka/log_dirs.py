@@ -6,6 +6,7 @@ from typing import Any
 import typer
 
 from ottla.cli.kafka.options import parser, perform
+from ottla.cli.terminal import echo
 
 
 def kafka_log_dirs(context: typer.Context) -> None:
@@ -31,17 +32,17 @@ def kafka_log_dirs(context: typer.Context) -> None:
                 if not each.fenced or each.node_id in brokers
             ]
             if unknown := sorted(brokers.difference(there)):
-                typer.echo(
+                echo(
                     f"ERROR: The given brokers do not exist from --broker-list: {_ids(unknown)}. "
                     f"Current existent brokers: {_ids(there)}",
                     err=True,
                 )
                 return 1
-            typer.echo("Querying brokers for log directories information")
+            echo("Querying brokers for log directories information")
             wanted = sorted(brokers or there)
             found = [_broker(await admin.log_dir(each, topics)) for each in wanted]
-        typer.echo(f"Received log directory information from brokers {_ids(wanted)}")
-        typer.echo(json.dumps({"brokers": found, "version": 1}, separators=(",", ":")))
+        echo(f"Received log directory information from brokers {_ids(wanted)}")
+        echo(json.dumps({"brokers": found, "version": 1}, separators=(",", ":")))
         return 0
 
     perform(asked, work)

@@ -9,6 +9,7 @@ from typing import Any
 import typer
 
 from ottla.cli.kafka.options import parser, perform
+from ottla.cli.terminal import echo
 
 NAMES = "A JSON file: {0}"
 ELECTED = "Successfully completed leader election ({0}) for partitions "
@@ -53,16 +54,16 @@ def kafka_delete_records(context: typer.Context) -> None:
         from ottla.client.admin import Admin
         from ottla.errors import OttlaError
 
-        typer.echo("Executing records delete operation\nRecords delete operation completed:")
+        echo("Executing records delete operation\nRecords delete operation completed:")
         async with Admin(listeners) as admin:
             for each in entries:
                 topic, partition = each["topic"], each["partition"]
                 try:
                     start = await admin.delete_records(topic, partition, each["offset"])
                 except OttlaError as error:
-                    typer.echo(f"partition: {topic}-{partition}\terror: {error}")
+                    echo(f"partition: {topic}-{partition}\terror: {error}")
                 else:
-                    typer.echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
+                    echo(f"partition: {topic}-{partition}\tlow_watermark: {start}")
         return 0
 
     perform(asked, work)
@@ -105,11 +106,11 @@ def kafka_leader_election(context: typer.Context) -> None:
                 needless.append(where)
             else:
                 failed += 1
-                typer.echo(f"Error completing leader election for {named([where])}: {each.error.message}", err=True)
+                echo(f"Error completing leader election for {named([where])}: {each.error.message}", err=True)
         if done:
-            typer.echo(ELECTED.format(asked.election_type) + named(done))
+            echo(ELECTED.format(asked.election_type) + named(done))
         if needless and wanted:
-            typer.echo(LEADS_ALREADY + named(needless))
+            echo(LEADS_ALREADY + named(needless))
         return int(failed > 0)
 
     perform(asked, work)

@@ -8,6 +8,7 @@ from typing import Any
 import typer
 
 from ottla.cli.kafka.options import IGNORED, parser, perform
+from ottla.cli.terminal import echo
 
 NO_DIRECTORY = "A" * 22
 """Kafka's value for a missing directory id. Ottla identifies voters by node."""
@@ -63,12 +64,12 @@ async def _change(admin: Any, asked: argparse.Namespace) -> None:
     if asked.verb == "add-controller":
         if not asked.dry_run:
             await admin.add_voter(node_id)
-        typer.echo(f"{'DRY RUN of adding' if asked.dry_run else 'Added'} controller {node_id}")
+        echo(f"{'DRY RUN of adding' if asked.dry_run else 'Added'} controller {node_id}")
         return
     if not asked.dry_run:
         await admin.remove_voter(node_id)
     done = "DRY RUN of removing " if asked.dry_run else "Removed "
-    typer.echo(f"{done} KRaft controller {node_id} with directory id {asked.controller_directory_id}")
+    echo(f"{done} KRaft controller {node_id} with directory id {asked.controller_directory_id}")
 
 
 async def _status(admin: Any) -> None:
@@ -85,7 +86,7 @@ async def _status(admin: Any) -> None:
         "CurrentObservers": _members(found, voters=False),
     }
     for name, value in rows.items():
-        typer.echo(f"{name}:".ljust(LABEL) + str(value))
+        echo(f"{name}:".ljust(LABEL) + str(value))
 
 
 def _members(found: Any, *, voters: bool) -> str:
@@ -107,7 +108,7 @@ async def _replication(admin: Any, *, human: bool) -> None:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         cells = (cell.ljust(width) for cell, width in zip(row, widths, strict=True))
-        typer.echo("\t".join(cells) + "\t")
+        echo("\t".join(cells) + "\t")
 
 
 def _rank(found: Any, replica: Any) -> int:

@@ -5,9 +5,8 @@ from decimal import Decimal
 from itertools import zip_longest
 from typing import TYPE_CHECKING
 
-import typer
-
 from ottla.cli.kafka.entities import CLIENTS, IPS, USERS, Entities
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -30,7 +29,7 @@ async def describe(admin: "Admin", wanted: Entities) -> int:
         else:
             names[KINDS[kind]] = name or None
     for line in sorted(map(line_of, await admin.client_quotas(names, any_of=any_of, strict=True))):
-        typer.echo(line)
+        echo(line)
     return 0
 
 
@@ -49,7 +48,7 @@ async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], dele
         if unknown:
             return _refuse(f"Invalid config(s): {','.join(unknown)}")
     await admin.alter_client_quotas(entity, set_=rates, unset=deleted)
-    typer.echo(wanted.completed)
+    echo(wanted.completed)
     return 0
 
 
@@ -74,5 +73,5 @@ def java_double(value: float) -> str:
 
 
 def _refuse(message: str) -> int:
-    typer.echo(f"ottla: {message}", err=True)
+    echo(f"ottla: {message}", err=True)
     return 1

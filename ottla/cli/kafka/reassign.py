@@ -11,6 +11,7 @@ import typer
 from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
 from ottla.cli.kafka.partitions import named, partitions_file
 from ottla.cli.kafka.throttles import throttle, unthrottle
+from ottla.cli.terminal import echo
 
 Partition = tuple[str, int]
 
@@ -98,18 +99,18 @@ async def _execute(admin: Any, asked: argparse.Namespace) -> int:
     moves = _target_replicas(asked)
     now = await _replicas(admin, {topic for topic, _ in moves})
     before = {where: now[where] for where in moves if where in now}
-    typer.echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
-    typer.echo("Save this to use as the --reassignment-json-file option during rollback")
+    echo(f"Current partition replica assignment\n\n{_as_file(before)}\n")
+    echo("Save this to use as the --reassignment-json-file option during rollback")
     if asked.throttle is not None:
-        typer.echo("Run --verify until the moves are complete, to remove the throttle.")
+        echo("Run --verify until the moves are complete, to remove the throttle.")
         await throttle(admin, before, moves, asked.throttle)
     answers = await admin.reassign_many(moves)
     refused = [each for each in answers if each.HasField("error")]
     for each in refused:
-        typer.echo(f"{each.topic}-{each.partition}: {each.error.message}", err=True)
+        echo(f"{each.topic}-{each.partition}: {each.error.message}", err=True)
     begun = [(each.topic, each.partition) for each in answers if not each.HasField("error")]
     if begun:
-        typer.echo(f"Successfully started partition reassignments for {named(begun)}")
+        echo(f"Successfully started partition reassignments for {named(begun)}")
     return int(bool(refused))
 
 
@@ -117,7 +118,7 @@ async def _verify(admin: Any, asked: argparse.Namespace) -> int:
     moves = _target_replicas(asked)
     under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
     now = await _replicas(admin, {topic for topic, _ in moves})
-    typer.echo("Status of partition reassignment:")
+    echo("Status of partition reassignment:")
     for where, replicas in moves.items():
         if where in under_way:
             says = f"Reassignment of partition {named([where])} is still in progress."
@@ -128,7 +129,7 @@ async def _verify(admin: Any, asked: argparse.Namespace) -> int:
                 f"There is no active reassignment of partition {named([where])}, but replica set is "
                 f"{_listed(now.get(where, []))} rather than {_listed(replicas)}."
             )
-        typer.echo(says)
+        echo(says)
     if not under_way and not asked.preserve_throttles:
         await unthrottle(admin, {topic for topic, _ in moves})
     return 0
@@ -140,12 +141,12 @@ def _listed(ids: list[int]) -> str:
 
 async def _list(admin: Any, _: argparse.Namespace) -> int:
     found = await admin.reassignments()
-    typer.echo("Current partition reassignments:" if found else "No partition reassignments found.")
+    echo("Current partition reassignments:" if found else "No partition reassignments found.")
     for each in found:
         parts = [f"{each.topic}-{each.partition}: replicas: {_listed(each.replicas)}."]
         parts += [f"adding: {_listed(each.adding_replicas)}."] if each.adding_replicas else []
         parts += [f"removing: {_listed(each.removing_replicas)}."] if each.removing_replicas else []
-        typer.echo(" ".join(parts))
+        echo(" ".join(parts))
     return 0
 
 
@@ -153,10 +154,10 @@ async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
     under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
     chosen = [where for where in _target_replicas(asked) if where in under_way]
     if not chosen:
-        typer.echo("None of the specified partition reassignments are active.")
+        echo("None of the specified partition reassignments are active.")
         return 0
     await admin.reassign_many(dict.fromkeys(chosen, ()))
-    typer.echo(f"Successfully cancelled partition reassignments for: {named(chosen)}")
+    echo(f"Successfully cancelled partition reassignments for: {named(chosen)}")
     return 0
 
 
@@ -166,13 +167,13 @@ async def _generate(admin: Any, asked: argparse.Namespace) -> int:
     brokers = asked.brokers
     most = max(map(len, now.values()))
     if most > len(brokers):
-        typer.echo(f"{most} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
+        echo(f"{most} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
         return 1
     first = random.randrange(len(brokers))
     proposed = {
         where: [brokers[(first + number + each) % len(brokers)] for each in range(len(now[where]))]
         for number, where in enumerate(sorted(now))
     }
-    typer.echo(f"Current partition replica assignment\n{_as_file(now)}\n")
-    typer.echo(f"Proposed partition reassignment configuration\n{_as_file(proposed)}")
+    echo(f"Current partition replica assignment\n{_as_file(now)}\n")
+    echo(f"Proposed partition reassignment configuration\n{_as_file(proposed)}")
     return 0

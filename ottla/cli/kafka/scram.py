@@ -4,9 +4,8 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
-import typer
-
 from ottla.cli.kafka.entities import USERS, Entities
+from ottla.cli.terminal import echo
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, mechanism_name
 from ottla.errors import ErrorCode
@@ -29,7 +28,7 @@ async def describe(admin: "Admin", wanted: Entities) -> None:
         return
     for user in users:
         shown = ", ".join(f"{mechanism_name(it.mechanism)}=iterations={it.iterations}" for it in user.credentials)
-        typer.echo(f"SCRAM credential configs for user-principal '{user.name}' are {shown}")
+        echo(f"SCRAM credential configs for user-principal '{user.name}' are {shown}")
 
 
 async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:
@@ -49,10 +48,10 @@ async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], dele
             return _refuse(str(error))
     if deleted:
         await admin.delete_user(wanted.name, mechanisms=deleted)
-    typer.echo(wanted.completed)
+    echo(wanted.completed)
     return 0
 
 
 def _refuse(message: str) -> int:
-    typer.echo(f"ottla: {message}", err=True)
+    echo(f"ottla: {message}", err=True)
     return 1

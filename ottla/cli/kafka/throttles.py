@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-import typer
+from ottla.cli.terminal import echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -26,17 +26,17 @@ async def throttle(admin: "Admin", now: Replicas, moves: Replicas, rate: int) ->
     brokers = {each for where, ids in moves.items() for each in (*ids, *now.get(where, ()))}
     for broker in sorted(brokers):
         await admin.alter_configs(_broker(broker), set_=dict.fromkeys(RATES, str(rate)))
-    typer.echo(f"The inter-broker throttle limit was set to {rate} B/s")
+    echo(f"The inter-broker throttle limit was set to {rate} B/s")
 
 
 async def unthrottle(admin: "Admin", topics: Iterable[str]) -> None:
     """Remove the throttles of these topics and of all brokers."""
     brokers = [each.node_id for each in (await admin.describe_cluster()).brokers]
-    typer.echo(f"\nClearing broker-level throttles on {_named('broker', brokers)}")
+    echo(f"\nClearing broker-level throttles on {_named('broker', brokers)}")
     for broker in brokers:
         await admin.alter_configs(_broker(broker), unset=RATES)
     names = sorted(topics)
-    typer.echo(f"Clearing topic-level throttles on {_named('topic', names)}")
+    echo(f"Clearing topic-level throttles on {_named('topic', names)}")
     for topic in names:
         await admin.alter_topic_configs(topic, unset=REPLICAS)
 

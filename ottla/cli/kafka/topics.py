@@ -10,6 +10,7 @@ from uuid import UUID
 import typer
 
 from ottla.cli.kafka.options import one_of, parser, perform, properties
+from ottla.cli.terminal import echo
 
 
 def kafka_topics(context: typer.Context) -> None:
@@ -63,13 +64,13 @@ async def _topics(listeners: str, asked: argparse.Namespace) -> int:
                 if not (asked.if_not_exists and error.code == ErrorCode.TOPIC_ALREADY_EXISTS):
                     raise
             else:
-                typer.echo(f"Created topic {asked.topic}.")
+                echo(f"Created topic {asked.topic}.")
             return 0
         found = [each for each in await admin.topics() if _chosen(each, asked)]
         if not found and (asked.topic or asked.topic_id) and not asked.list:
             if asked.if_exists:
                 return 0
-            typer.echo(
+            echo(
                 f"Error while executing topic command : Topic '{asked.topic or asked.topic_id}' does not exist as "
                 f"expected",
                 err=True,
@@ -77,7 +78,7 @@ async def _topics(listeners: str, asked: argparse.Namespace) -> int:
             return 1
         for topic in sorted(found, key=lambda each: each.name):
             if asked.list:
-                typer.echo(topic.name)
+                echo(topic.name)
             elif asked.delete:
                 await admin.delete_topic(topic.name)
             elif asked.alter:
@@ -115,7 +116,7 @@ async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
     if not filtered:
         replicas = len(topic.partitions[0].replicas) if topic.partitions else 0
         settings = ",".join(f"{key}={each.value}" for key, each in sorted(configs.items()) if _is_set(each))
-        typer.echo(
+        echo(
             f"Topic: {topic.name}\tTopicId: {_topic_id(topic)}\tPartitionCount: {len(topic.partitions)}\t"
             f"ReplicationFactor: {replicas}\tConfigs: {settings}"
         )
@@ -123,7 +124,7 @@ async def _describe(admin: Any, topic: Any, asked: argparse.Namespace) -> None:
         return
     for each in shown:
         leader = each.leader_id if each.leader_id >= 0 else "none"
-        typer.echo(
+        echo(
             f"\tTopic: {topic.name}\tPartition: {each.partition}\tLeader: {leader}\tReplicas: {_ids(each.replicas)}\t"
             f"Isr: {_ids(each.isr)}\tElr: {_ids(each.elr)}\tLastKnownElr: "
         )
@@ -229,14 +230,14 @@ async def _offsets(listeners: str, asked: argparse.Namespace, spec: Any, rules: 
             if each.leader_id >= 0 and _matches(topic.name, each.partition, rules)
         ]
         if not wanted:
-            typer.echo("Could not match any topic-partitions with the specified filters", err=True)
+            echo("Could not match any topic-partitions with the specified filters", err=True)
             return 1
         found = await admin.offsets(dict.fromkeys(wanted, spec))
     for topic_name, partition in sorted(found):
         offset = found[topic_name, partition].offset
         # Like Kafka, print no line for a partition without a record at or after that time.
         if offset >= 0:
-            typer.echo(f"{topic_name}:{partition}:{offset}")
+            echo(f"{topic_name}:{partition}:{offset}")
     return 0
 
 

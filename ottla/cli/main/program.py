@@ -42,6 +42,7 @@ from ottla.cli.handlers.run import run
 from ottla.cli.kafka.options import PASS_ON
 from ottla.cli.main.client_config_option import add_client_config_option
 from ottla.cli.security import acls, certs, recovery, users
+from ottla.cli.terminal import echo
 
 
 class _Program(TyperGroup):
@@ -74,7 +75,7 @@ app = typer.Typer(
 
 def _tell_version(wanted: bool) -> None:
     if wanted:
-        typer.echo(f"ottla {version('ottla')}")
+        echo(f"ottla {version('ottla')}")
         raise typer.Exit
 
 

@@ -1,11 +1,14 @@
 """The options with which `ottla acls` names ACLs, and how it prints them."""
 
+import re
 from collections.abc import Iterator, Sequence
+from ipaddress import ip_address
 from typing import Annotated, NamedTuple
 
 import typer
 
 from ottla.cli import common
+from ottla.cli.terminal import echo
 from ottla.client.security import acl_roles
 from ottla.v1 import admin_pb2 as pb
 
@@ -41,6 +44,15 @@ HandlerRole = Annotated[
         help="For ottla.App, Consume and Pull: as --consumer, with the group's retry logs and dead letters.",
     ),
 ]
+
+TOPIC_NAME = re.compile(r"[a-zA-Z0-9._-]{1,249}")
+_CONFIGS = ("describe-configs", "alter-configs")
+OPERATIONS = {
+    "topic": ("read", "write", "create", "delete", "alter", "describe", *_CONFIGS),
+    "group": ("read", "delete", "describe", *_CONFIGS),
+    "cluster": ("create", "alter", "describe", "cluster-action", "idempotent-write", *_CONFIGS),
+    "transactional-id": ("write", "describe"),
+}
 
 AclResource = tuple["pb.AclResourceType.ValueType", str]
 
@@ -121,6 +133,40 @@ class WantedAcls(NamedTuple):
                 yield from acl_roles.handler_acls(principal, group, topics, schedules=self.schedules, prefixed=prefixed)
 
 
+def why_never_matching(acls: Sequence[pb.Acl]) -> str:
+    """Return why no request can ever match one of these ACLs, and what to write instead; "" if all can match.
+
+    Nodes accept such ACLs, as Kafka does. A denial among them would protect nothing.
+    """
+    for acl in acls:
+        kind, _, name = acl.principal.partition(":")
+        if kind != "User" or not name:
+            return f"the principal {acl.principal!r} never matches: write User:{name or 'NAME'}"
+        if acl.host != "*" and not _is_client_address(acl.host):
+            return f"the host {acl.host!r} never matches: use * or single IP addresses, such as 10.0.0.7 or 2001:db8::7"
+        is_wildcard = acl.resource_name == "*" and acl.pattern_type == pb.ACL_PATTERN_TYPE_LITERAL
+        if acl.resource_type == acl_roles.TOPIC and not is_wildcard and not TOPIC_NAME.fullmatch(acl.resource_name):
+            return f"no topic can match {acl.resource_name!r}: use a name, a prefix without *, or the literal name *"
+    # Each operation is combined with each resource, so one resource that has it is enough.
+    pairs = [(facts["resource"], facts["operation"]) for facts in map(acl_facts, acls)]
+    usable = {operation for resource, operation in pairs if operation in OPERATIONS.get(resource, [operation])}
+    for resource, operation in pairs:
+        if operation not in ("all", *usable):
+            return f"a {resource} has no operation {operation}: use {', '.join(OPERATIONS[resource])} or all"
+    return ""
+
+
+def _is_client_address(host: str) -> bool:
+    """Return whether a host is an IP address as Python or Java writes it. ACLs compare the text."""
+    try:
+        address = ip_address(host)
+    except ValueError:
+        return False
+    if address.version == 4 or "%" in host:
+        return address.version == 4
+    return host in (address.compressed, ":".join(f"{int(part, 16):x}" for part in address.exploded.split(":")))
+
+
 def acl_facts(acl: pb.Acl) -> dict[str, str]:
     """Return the fields of an ACL with the words of the options."""
 
@@ -145,6 +191,6 @@ def print_acls(acls: Sequence[pb.Acl], *, json: bool, done: str = "") -> None:
         common.print_json(rows)
         return
     if done:
-        typer.echo(f"{done} {len(rows)} ACL{'s' * (len(rows) != 1)}")
+        echo(f"{done} {len(rows)} ACL{'s' * (len(rows) != 1)}")
     columns = [each.upper() for each in acl_facts(pb.Acl())]
     common.print_lines(columns, [list(row.values()) for row in rows])

@@ -56,6 +56,8 @@ def add(
     resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
     names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
     acls = options.WantedAcls(*names, prefixed, producer, consumer, handler).to_acls()
+    if reason := options.why_never_matching(acls):
+        raise typer.BadParameter(reason)
     ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
     options.print_acls(acls, json=json, done="added")
 

@@ -13,6 +13,8 @@ from typing import Any
 import confluent_kafka.admin
 import pytest
 
+from ottla.client.admin import Admin
+from ottla.client.security.acl_roles import TOPIC, allowing_acls
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla
@@ -144,3 +146,29 @@ def test_librdkafka_manages_acls_and_users_and_sees_a_denial(ottla: Ottla, clust
     client.alter_user_scram_credentials([upsertion])["erik"].result(10)
     (found,) = client.describe_user_scram_credentials(["erik"])["erik"].result(10).scram_credential_infos
     assert (found.mechanism, found.iterations) == (wanted.mechanism, wanted.iterations)
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        ("--deny User:eve --operation write --topic t --host 127.0.0.0/8", "single IP addresses"),
+        ("--deny User:eve --operation write --topic t --host 2001:DB8::7", "single IP addresses"),
+        ("--deny user:eve --operation write --topic t", "write User:eve"),
+        ("--deny User:eve --operation write --topic pay*", "a prefix without *"),
+        ("--deny User:eve --operation write --topic * --prefixed", "a prefix without *"),
+        ("--deny User:eve --operation write --group g", "has no operation write"),
+    ],
+)
+def test_an_acl_that_can_never_match_is_refused(ottla: Ottla, options: str, reason: str) -> None:
+    done = ottla(f"acls add {options}")
+    assert (done.code, reason in " ".join(done.err.replace("│", "").split())) == (2, True), done.err
+
+
+def test_an_acl_that_can_never_match_can_be_removed(ottla: Ottla, cluster: LocalCluster, kafka: str) -> None:
+    async def add_with_the_sdk() -> None:
+        async with Admin(cluster.nodes[0].grpc) as admin:
+            await admin.create_acls(allowing_acls("user:eve", ["write"], TOPIC, "t"))
+
+    assert "never matches" in ottla(f"kafka-acls {kafka} --add --allow-principal user:eve --topic t").err
+    asyncio.run(add_with_the_sdk())
+    assert ottla("acls remove --allow user:eve --operation write --topic t").code == 0
