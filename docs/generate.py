@@ -10,7 +10,8 @@ import msgspec
 from docs import messages, openapi
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.settings.login_settings import LoginSettings
-from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, NOT_KEYS, NodeConfig
+from ottla.cluster.settings.node_config import NOT_KEYS, NodeConfig
+from ottla.cluster.settings.sources import environment_name
 from ottla.kraft.metadata.config_definitions import (
     BROKER_KEYS,
     CLUSTER_ONLY_KEYS,
@@ -20,6 +21,7 @@ from ottla.kraft.metadata.config_definitions import (
 )
 from ottla.kraft.metadata.config_engine import Definition, definitions
 from ottla.kraft.metadata.group_config import GROUP_KEYS, GROUP_LIMITS
+from ottla.kraft.metadata.kafka_settings import IGNORED, OTHER_SPELLINGS, REFUSED
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
@@ -36,14 +38,19 @@ HEAD = """\
 not edit it; a test compares it with the code.
 
 Durations are in milliseconds and sizes in bytes unless the name says otherwise. Settings that Kafka has use Kafka's
-names, defaults and units. Ottla rejects unknown keys and invalid values, and suggests the most similar key.
+names, defaults and units. A node with unknown keys or invalid values does not start, and lists them all.
+[Kafka's other settings](#kafkas-other-broker-settings) are ignored or refused.
 
 ## Precedence
 
 A node reads its settings from the following sources; later ones override earlier ones: defaults, the file given by
 `ottla server --config`, the environment, `--set key=value`. In the environment, `node.id` is `OTTLA_NODE_ID`: add the
 prefix `OTTLA_`, use upper case, and replace `.` with `_`. In a TOML file write `"node.id" = 1`, or use tables
-(`[node]`, then `id = 1`).
+(`[node]`, then `id = 1`). A file whose name ends with `.properties` has Kafka's format, in UTF-8.
+
+Every `OTTLA_*` variable must be a setting, except those of Ottla's clients, compose files and tests (such as
+`OTTLA_BOOTSTRAP` and `OTTLA_HOST`) and those that Kubernetes derives from the names of services (such as `OTTLA_PORT`
+and `OTTLA_SERVICE_HOST`). A `KAFKA_*` variable has no effect; the node logs a warning with Ottla's name for it.
 
 The settings of topics and brokers can also be changed at runtime; these values are stored in the cluster's metadata.
 The order of precedence, from highest to lowest, is: topic, this broker, all brokers (the cluster), the node's startup
@@ -92,6 +99,26 @@ third column lists the broker keys for the default, minimum and maximum.
 
 """
 
+SPELLINGS = """
+## Kafka's other broker settings
+
+These spellings work when a node starts. As in Kafka, `.ms` overrides `.minutes`, which overrides `.hours`, and
+`log.dirs` overrides `log.dir`, whatever their sources are. `log.dirs` must name one folder.
+
+"""
+
+WITHOUT_MEANING = """
+These settings have no meaning in Ottla. A node accepts them, at startup and at runtime, and names them in one log line.
+It does not store them. `*` stands for any text.
+
+"""
+
+NOT_SUPPORTED = """
+These settings are refused, because ignoring them would change safety or behaviour. The empty value and the values in
+the second column are accepted.
+
+"""
+
 
 def document() -> str:
     """Return docs/CONFIGURATION.md."""
@@ -107,6 +134,15 @@ def document() -> str:
             _table(("key", "default", "", "allowed", "meaning"), _broker_rows()),
             GROUP,
             _table(("key", "default", "broker keys", "allowed", "meaning"), _group_rows()),
+            SPELLINGS,
+            _table(("key", "sets"), ((_code(key), _code(ours)) for key, ours in OTHER_SPELLINGS.items())),
+            WITHOUT_MEANING,
+            _table(("purpose", "keys"), ((purpose, _codes(keys.split())) for purpose, keys in IGNORED.items())),
+            NOT_SUPPORTED,
+            _table(
+                ("keys", "accepted", "reason"),
+                ((_codes(keys.split()), _codes(harmless), reason) for keys, reason, harmless in REFUSED),
+            ),
         )
     )
 
@@ -116,11 +152,10 @@ def _node_rows() -> Iterator[Sequence[str]]:
     for key, each in sorted(definitions(NodeConfig).items(), key=lambda item: item[0] in security):
         if key in NOT_KEYS:
             continue
-        environment = ENVIRONMENT_PREFIX + key.upper().replace(".", "_")
         required = each.default is msgspec.NODEFAULT
         default = "**required**" if required else _code(each.default_text)
         allowed = patterns.get(key) or each.allowed
-        yield _code(key), _code(environment), default, allowed, each.documentation
+        yield _code(key), _code(environment_name(key)), default, allowed, each.documentation
 
 
 def _patterns() -> dict[str, str]:
@@ -173,6 +208,10 @@ def _default(each: Definition) -> str:
 
 def _code(text: str) -> str:
     return f"`{text}`" if text else ""
+
+
+def _codes(words: Iterable[str]) -> str:
+    return ", ".join(map(_code, words))
 
 
 def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:

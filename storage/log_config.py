@@ -5,14 +5,14 @@ from typing import Literal
 import msgspec
 
 CompressionType = Literal["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]
-CleanupPolicy = Literal["delete", "compact", "compact,delete"]
+CleanupPolicy = Literal["delete", "compact", "compact,delete", ""]
 HOUR_MS = 3_600_000
-MAX_BATCH_BYTES = 16 << 20
-"""The largest record batch that any setting allows. All listeners and the streams between nodes transfer it in one
-piece, and while a node copies it, other requests wait.
+MAX_MESSAGE_BYTES = 16 << 20
+"""The maximum of `max.message.bytes`. All listeners and the streams between nodes transfer a batch in one piece, and
+while a node copies it, other requests wait.
 """
-MAX_MESSAGE_BYTES = MAX_BATCH_BYTES - (64 << 10)
-"""The maximum of `max.message.bytes`. Records that a group retries or gives up are copied to another topic with some
+MAX_BATCH_BYTES = MAX_MESSAGE_BYTES + (64 << 10)
+"""The largest record batch in any log. Records that a group retries or gives up are copied to another topic with some
 additional headers: the copy of the largest record must fit there.
 """
 INT64_MAX = 2**63 - 1
@@ -63,12 +63,12 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def compacts(self) -> bool:
         """Whether the log is compacted."""
-        return self.cleanup_policy != "delete"
+        return "compact" in self.cleanup_policy
 
     @property
     def deletes(self) -> bool:
         """Whether old segments are deleted by time and size."""
-        return self.cleanup_policy != "compact"
+        return "delete" in self.cleanup_policy
 
     def __post_init__(self) -> None:
         """Validate the settings. Raises ValueError naming the setting."""

@@ -9,7 +9,7 @@ from ottla.kraft.metadata.effective_config import ConfigLayers, broker_value, co
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
 from ottla.retries.topic_names import takes_copies
-from ottla.storage.log_config import MAX_BATCH_BYTES, LogConfig
+from ottla.storage.log_config import INT64_MAX, MAX_BATCH_BYTES, LogConfig
 
 
 class ReplicaSettings(NamedTuple):
@@ -57,6 +57,8 @@ class TopicSettings:
 def log_config(found: ConfigLayers) -> LogConfig:
     """Build the log configuration of one replica from the metadata log and this node's configuration file."""
     wanted = topic_config(found)
+    # An fsync of every record satisfies any limit on the records that wait for one.
+    limits_unflushed = min(wanted.flush_messages, wanted.flush_ms) < INT64_MAX
     return LogConfig(
         segment_bytes=wanted.segment_bytes,
         segment_ms=wanted.segment_ms,
@@ -64,7 +66,7 @@ def log_config(found: ConfigLayers) -> LogConfig:
         segment_index_bytes=wanted.segment_index_bytes,
         max_message_bytes=wanted.max_message_bytes,
         retention_ms=wanted.retention_ms,
-        retention_bytes=wanted.retention_bytes,
+        retention_bytes=max(wanted.retention_bytes, -1),
         compression_type=wanted.compression_type,
         cleanup_policy=("compact,delete" if wanted.cleanup_policy == "delete,compact" else wanted.cleanup_policy),
         delete_retention_ms=wanted.delete_retention_ms,
@@ -76,5 +78,5 @@ def log_config(found: ConfigLayers) -> LogConfig:
         message_timestamp_before_max_ms=wanted.message_timestamp_before_max_ms,
         records_check_enable=wanted.records_check_enable,
         producer_id_expiration_ms=broker_value(found, "producer.id.expiration.ms"),
-        flush=wanted.flush_policy,
+        flush="sync" if limits_unflushed else wanted.flush_policy,
     )

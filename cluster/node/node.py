@@ -85,6 +85,10 @@ class Node:
     async def run_node(self) -> None:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
+        if config.ignored_keys:
+            log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(config.ignored_keys))
+        for warning in config.warnings:
+            log.warning("setting ignored", reason=warning)
         disk = self._machine.mount(config.log_dir)
         try:
             watch = HttpEndpoints(config, listeners(config).values(), self.security)

@@ -40,8 +40,8 @@ def load_modules() -> None:
 def run_node(config: Path | None, assignments: Sequence[str], platform: "SupervisedPlatform | None" = None) -> NoReturn:
     """Run a node until it is stopped, then end this process.
 
-    config: a TOML file. assignments: KEY=VALUE, which override the file and the environment. platform: replaces this
-    host in chaos tests. Raises ConfigurationError, or OSError when the settings cannot be read.
+    config: the node's file. assignments: KEY=VALUE, which override the file and the environment. platform: replaces
+    this host in chaos tests. Raises ConfigurationError, or OSError when the settings cannot be read.
     """
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks

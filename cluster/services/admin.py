@@ -21,6 +21,7 @@ from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
+from ottla.kraft.metadata.configs import accepted_without_effect
 from ottla.kraft.metadata.effective_config import (
     ConfigLayers,
     EffectiveValue,
@@ -46,8 +47,11 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
+from ottla.node_log import get_logger
 from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import MAX_BATCH_BYTES
+
+log = get_logger("topics")
 
 DEFAULT_TIMEOUT_S = 15.0
 LONGEST_TIMEOUT_S = 60.0
@@ -163,6 +167,8 @@ class AdminService:
             self.on_change.run(caller, request, None)
             raise
         self.on_change.run(caller, request, reply)
+        if ignored := accepted_without_effect(request, reply):
+            log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(sorted(ignored))[:1000])
         return reply
 
     def _mutations(self, request: ControllerRequest) -> int:

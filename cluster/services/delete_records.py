@@ -33,7 +33,7 @@ class DeleteRecordsService:
             epoch = partition.leader().leader_epoch
             if not partition.log.config.deletes:
                 raise PolicyViolationError(
-                    f"records of {topic} are not deleted: its cleanup.policy is compact; add delete to it first"
+                    f"records of {topic} are not deleted: its cleanup.policy lacks delete; add it first"
                 )
             committed = partition.high_watermark
             wanted = committed if before_offset == -1 else before_offset

@@ -1,13 +1,11 @@
 """The startup configuration of a node: `NodeConfig`, and how it is loaded.
 
-Later sources override earlier ones: defaults, TOML file, OTTLA_* environment, --set key=value. Keys are Kafka's own
+Later sources override earlier ones: defaults, the file, OTTLA_* environment, --set key=value. Keys are Kafka's own
 where Kafka has the setting. Broker keys (kraft.metadata.config_definitions) may be set in the same places and become
 the node's static configuration.
 """
 
-import difflib
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple
 
@@ -16,19 +14,24 @@ from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
-from ottla.cluster.settings.listener_overrides import (
-    LISTENER_KEYS,
-    PREFIX,
-    override_in_environment,
-    replaced_by,
-    split_override,
-)
+from ottla.cluster.settings.kafka_spellings import converted_value, kafka_variable_warnings, resolve_spellings
+from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
 from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.masking_rules import parse_masking_rules
-from ottla.kraft.metadata.config_definitions import BROKER_KEYS
+from ottla.cluster.settings.sources import (
+    ENVIRONMENT,
+    GivenSetting,
+    environment_name,
+    from_assignments,
+    from_environment,
+    from_file,
+)
+from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_engine import as_text
+from ottla.kraft.metadata.errors import InvalidConfigError
+from ottla.kraft.metadata.kafka_settings import KAFKA_ONLY_KEYS, OTHER_SPELLINGS, is_ignored, refusal_reason
 from ottla.secret import Secret
-
-ENVIRONMENT_PREFIX = "OTTLA_"
+from ottla.setting_names import intended_key
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
 
@@ -278,6 +281,10 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     ] = "text"
     static: dict[str, str] = msgspec.field(default_factory=dict)
     listener_overrides: dict[str, dict[str, Any]] = msgspec.field(default_factory=dict)
+    ignored_keys: tuple[str, ...] = ()
+    """The given settings of Kafka that have no meaning here."""
+    warnings: tuple[str, ...] = ()
+    """Sentences about other settings that were given and have no effect."""
 
     @property
     def alone(self) -> bool:
@@ -296,7 +303,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         return msgspec.structs.replace(self, **changes)
 
 
-NOT_KEYS = ("static", "listener.overrides")
+NOT_KEYS = ("static", "listener.overrides", "ignored.keys", "warnings")
 """The fields of `NodeConfig` that collect other keys."""
 _FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
 
@@ -320,23 +327,32 @@ class SettingsSources(NamedTuple):
 def load(
     file: Path | None, environment: Mapping[str, str], assignments: Iterable[str], given_by: str = "--set"
 ) -> NodeConfig:
-    """Load the configuration of a node. Raises ConfigurationError with the key, the value and its source.
+    """Load the configuration of a node. given_by: the source of the assignments.
 
-    given_by: the source of the assignments.
+    Raises ConfigurationError, which lists every unknown, refused or invalid setting with its source.
     """
+    keys = {*known_keys(), *OTHER_SPELLINGS, *KAFKA_ONLY_KEYS}
+    given = [
+        *(from_file(file) if file is not None else ()),
+        *from_environment(environment, keys),
+        *from_assignments(assignments, given_by),
+    ]
+    settings, warnings = resolve_spellings({setting.key: setting for setting in given})
     values: dict[str, Any] = {}
-    origins: dict[str, str] = {}
-    for origin, found in (
-        (str(file), _from_file(file) if file is not None else {}),
-        ("the environment", _from_environment(environment)),
-        (given_by, _from_assignments(assignments)),
-    ):
-        for key, value in found.items():
-            _check_known(key, origin)
-            is_secret = isinstance(getattr(_FIELDS.get(split_override(key)[1]), "default", None), Secret)
-            values[key] = Secret(str(value)) if is_secret else value
-            origins[key] = origin
-    return _convert(values, origins)
+    ignored, problems = [], []
+    for key, setting in settings.items():
+        try:
+            if _has_effect(setting, keys):
+                values[key] = _parse(key, setting)
+            else:
+                ignored.append(key)
+        except ConfigurationError as error:
+            problems.append(str(error))
+    if problems:
+        heading = [f"{len(problems)} settings are not accepted:"] if len(problems) > 1 else []
+        raise ConfigurationError("\n  ".join(heading + problems))
+    warnings += kafka_variable_warnings(environment, keys)
+    return msgspec.structs.replace(_assemble(values), ignored_keys=tuple(ignored), warnings=tuple(warnings))
 
 
 def known_keys() -> list[str]:
@@ -344,93 +360,58 @@ def known_keys() -> list[str]:
     return sorted(_FIELDS.keys() | BROKER_KEYS.keys())
 
 
-def _convert(values: Mapping[str, Any], origins: Mapping[str, str]) -> NodeConfig:
-    static = {key: str(values[key]) for key in values if key in BROKER_KEYS}
-    own = {key: value for key, value in values.items() if key in _FIELDS}
-    missing = [key for key in ("node.id", "controller.quorum.voters") if not str(own.get(key, ""))]
+def _has_effect(setting: GivenSetting, keys: Collection[str]) -> bool:
+    """Return False for a setting of Kafka that is ignored. Raises ConfigurationError if it is unknown or refused."""
+    listener, plain = split_override(setting.key)
+    if plain in _FIELDS or plain in BROKER_KEYS or plain in OTHER_SPELLINGS:
+        if listener and not plain.startswith(LISTENER_KEYS):
+            raise ConfigurationError(f"{setting}: {plain} cannot be set for one listener")
+        return True
+    if is_ignored(plain, str(setting.value)):
+        return False
+    if reason := refusal_reason(plain):
+        raise ConfigurationError(f"{setting} is not supported: {reason}")
+    intended = TOPIC_SYNONYMS.get(plain) or intended_key(plain, keys)
+    if intended is None:
+        raise ConfigurationError(f"unknown key {setting}; docs/CONFIGURATION.md lists all keys")
+    intended = setting.key.removesuffix(plain) + intended
+    spelled = environment_name(intended) if setting.origin == ENVIRONMENT else intended
+    raise ConfigurationError(f"unknown key {setting}; did you mean {spelled}?")
+
+
+def _parse(key: str, setting: GivenSetting) -> Any:
+    """Return the value of a field of `NodeConfig`, or the text of a broker key. Raises ConfigurationError."""
+    value = converted_value(setting)
+    if key in BROKER_KEYS:
+        try:
+            return as_text(BROKER_KEYS[key].parse(str(value)))
+        except InvalidConfigError as error:
+            raise ConfigurationError(f"{error} (from {setting})") from None
+    field = _FIELDS[split_override(key)[1]]
+    if isinstance(field.default, Secret):
+        return Secret(str(value))
+    try:
+        return msgspec.convert(value, field.type, strict=False)
+    except msgspec.ValidationError as error:
+        raise ConfigurationError(f"{setting.key} = {value!r} (from {setting.origin}): {error}") from None
+
+
+def _assemble(values: Mapping[str, Any]) -> NodeConfig:
+    missing = [key for key in ("node.id", "controller.quorum.voters") if not str(values.get(key, ""))]
     if len(missing) == 1:
         raise ConfigurationError(
-            f"{missing[0]} is missing: set it in the file, as {_environment_name(missing[0])} or with --set. For a "
+            f"{missing[0]} is missing: set it in the file, as {environment_name(missing[0])} or with --set. For a "
             f"standalone node, set neither node.id nor controller.quorum.voters"
         )
-    config = _typed(own, origins)
-    parse_masking_rules(config.console_masking_rules)
     overrides: dict[str, dict[str, Any]] = {}
     for key, value in values.items():
-        name, plain = split_override(key)
-        if name:
-            typed = _typed({plain: value}, origins, key.removesuffix(plain))
-            overrides.setdefault(name, {})[plain] = getattr(typed, _FIELDS[plain].name)
-    for key, value in static.items():
-        BROKER_KEYS[key].parse(value)
-    return msgspec.structs.replace(config, static=static, listener_overrides=overrides)
-
-
-def _typed(values: Mapping[str, Any], origins: Mapping[str, str], prefix: str = "") -> NodeConfig:
-    """Check and convert values. prefix: what stood before their keys."""
-    try:
-        return msgspec.convert(values, NodeConfig, strict=False)
-    except msgspec.ValidationError as error:
-        key = str(error).rpartition("$.")[2].rstrip("`") if "$." in str(error) else ""
-        where = f" (from {origins[prefix + key]})" if prefix + key in origins else ""
-        raise ConfigurationError(f"{prefix}{key} = {values.get(key)!r}{where}: {error}") from None
-
-
-def _from_file(file: Path) -> dict[str, Any]:
-    import tomllib
-
-    try:
-        return dict(_flatten("", tomllib.loads(file.read_text(encoding="utf-8"))))
-    except FileNotFoundError:
-        raise ConfigurationError(f"{file} does not exist; `ottla local init` writes one") from None
-    except (OSError, UnicodeDecodeError, tomllib.TOMLDecodeError) as error:
-        raise ConfigurationError(f"{file} cannot be read: {error}") from None
-
-
-def _flatten(prefix: str, table: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
-    for key, value in table.items():
-        if isinstance(value, dict):
-            yield from _flatten(f"{prefix}{key}.", value)
-        else:
-            yield f"{prefix}{key}", value
-
-
-def _from_environment(environment: Mapping[str, str]) -> dict[str, str]:
-    """Read OTTLA_NODE_ID as node.id and so on. Other variables (OTTLA_BOOTSTRAP) belong to clients and are ignored."""
-    keys = set(known_keys())
-    found = {}
-    for name, value in environment.items():
-        if name.startswith(ENVIRONMENT_PREFIX):
-            key = name.removeprefix(ENVIRONMENT_PREFIX).lower().replace("_", ".")
-            if key in keys:
-                found[key] = value
-            elif key.startswith(PREFIX):
-                found[override_in_environment(key, keys)] = value
-    return found
-
-
-def _environment_name(key: str) -> str:
-    return ENVIRONMENT_PREFIX + key.upper().replace(".", "_")
-
-
-def _from_assignments(assignments: Iterable[str]) -> dict[str, str]:
-    found = {}
-    for assignment in assignments:
-        key, equals, value = assignment.partition("=")
-        if not equals:
-            # The rest may be a secret.
-            raise ConfigurationError(f"--set {re.split(r'[^A-Za-z0-9_.]', assignment)[0]}: expected key=value")
-        found[key.strip()] = value.strip()
-    return found
-
-
-def _check_known(key: str, origin: str) -> None:
-    name, plain = split_override(key)
-    keys = [each for each in _FIELDS if each.startswith(LISTENER_KEYS)] if name else known_keys()
-    if plain in keys:
-        return
-    if plain in known_keys():
-        raise ConfigurationError(f"{key} in {origin}: {plain} cannot be set for one listener")
-    near = difflib.get_close_matches(plain, keys, n=1)
-    hint = f"; did you mean {key.removesuffix(plain)}{near[0]}?" if near else ""
-    raise ConfigurationError(f"unknown key {key} in {origin}{hint}")
+        listener, plain = split_override(key)
+        if listener:
+            overrides.setdefault(listener, {})[plain] = value
+    config = NodeConfig(
+        **{_FIELDS[key].name: value for key, value in values.items() if key in _FIELDS},
+        static={key: value for key, value in values.items() if key in BROKER_KEYS},
+        listener_overrides=overrides,
+    )
+    parse_masking_rules(config.console_masking_rules)
+    return config

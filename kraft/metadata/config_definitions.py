@@ -9,13 +9,14 @@ from typing import Annotated, Literal
 
 from msgspec import Meta, Struct
 
-from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, Definition, definitions, dotted
+from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
+from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS, KafkaTopicConfig
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 DAY_MS = 24 * 60 * 60 * 1000
 WEEK_MS = 7 * DAY_MS
 
-CleanupPolicy = Literal["delete", "compact", "compact,delete", "delete,compact"]
+CleanupPolicy = Literal["delete", "compact", "compact,delete", "delete,compact", ""]
 CompressionType = Literal["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]
 TimestampType = Literal["CreateTime", "LogAppendTime"]
 FlushPolicy = Literal["sync", "os"]
@@ -34,16 +35,17 @@ ThrottledReplicas = Annotated[
 ]
 
 Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
+_FLUSH_LIMIT = "With any value but the default, every record is fsynced, even with `flush.policy=os`."
 
 
-class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
+class TopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of a topic. Durations are in milliseconds, sizes in bytes."""
 
     cleanup_policy: Annotated[
         CleanupPolicy,
         Meta(
             description="What happens to old records: `delete` drops whole segments by age and size, `compact` keeps "
-            "the last record of each key, and both can be combined."
+            "the last record of each key, and both can be combined. With the empty value, all records are kept."
         ),
     ] = "delete"
     compression_type: Annotated[
@@ -66,6 +68,8 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         ThrottledReplicas,
         Meta(description="Throttles these replicas to their node's `follower.replication.throttled.rate`."),
     ] = ""
+    flush_messages: Annotated[int, Meta(ge=1, le=INT64_MAX, description=_FLUSH_LIMIT)] = INT64_MAX
+    flush_ms: Annotated[int, Meta(ge=0, le=INT64_MAX, description=_FLUSH_LIMIT)] = INT64_MAX
     flush_policy: Annotated[
         FlushPolicy,
         Meta(
@@ -151,9 +155,9 @@ class TopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     retention_bytes: Annotated[
         int,
         Meta(
-            ge=-1,
+            ge=INT64_MIN,
             le=INT64_MAX,
-            description="The oldest segments are deleted while a partition is larger than this; -1: no limit.",
+            description="The oldest segments are deleted while a partition is larger than this; negative: no limit.",
         ),
     ] = -1
     retention_ms: Annotated[
@@ -380,6 +384,8 @@ TOPIC_SYNONYMS = types.MappingProxyType(
         "cleanup.policy": "log.cleanup.policy",
         "compression.type": "compression.type",
         "delete.retention.ms": "log.cleaner.delete.retention.ms",
+        "flush.messages": "log.flush.interval.messages",
+        "flush.ms": "log.flush.interval.ms",
         "flush.policy": "log.flush.policy",
         "index.interval.bytes": "log.index.interval.bytes",
         "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
@@ -453,9 +459,9 @@ def _broker_keys() -> dict[str, Definition]:
     return dict(sorted((synonyms | own).items()))
 
 
-TOPIC_KEYS = types.MappingProxyType(definitions(TopicConfig))
+TOPIC_KEYS = types.MappingProxyType(dict(sorted(definitions(TopicConfig).items())))
 BROKER_KEYS = types.MappingProxyType(_broker_keys())
 THROTTLED_REPLICAS_KEYS = frozenset(
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"]
 )
-assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS
+assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS

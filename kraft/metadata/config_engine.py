@@ -5,7 +5,7 @@ type and Meta define the validation, its description is the documentation. A str
 title describes the allowed items.
 """
 
-import difflib
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from functools import lru_cache
 from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
@@ -14,7 +14,9 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ottla.kraft.metadata.errors import InvalidConfigError
+from ottla.setting_names import intended_key
 
+INT64_MIN = -(2**63)
 INT64_MAX = 2**63 - 1
 INT32_MAX = 2**31 - 1
 KEY_SHOWN = 100
@@ -45,9 +47,17 @@ class Definition(Struct, frozen=True):
             # Lists may be written with or without spaces.
             text = ",".join(part.strip() for part in text.split(","))
         try:
-            return msgspec.convert(text, self.type, strict=False)
+            return msgspec.convert(self._java_number(text), self.type, strict=False)
         except msgspec.ValidationError as error:
             raise InvalidConfigError(f"{self.key}={text!r}: must be {self.allowed}") from error
+
+    def _java_number(self, text: str) -> str | float:
+        """Parse the notations that Java accepts and JSON does not, such as +1, 007 and .5."""
+        if type(self.default) is int and re.fullmatch(r"[+-]?[0-9]{1,30}", text):
+            return int(text)
+        if type(self.default) is float and re.fullmatch(r"[+-]?([0-9]++\.?[0-9]*+|\.[0-9]++)", text):
+            return float(text)
+        return text
 
     @property
     def default_text(self) -> str:
@@ -59,7 +69,7 @@ class Definition(Struct, frozen=True):
         """A description of the allowed values."""
         if self._choices:
             separator = " or " if any("," in each for each in self._choices) else ", "
-            return "one of " + separator.join(self._choices)
+            return "one of " + separator.join(choice or '""' for choice in self._choices)
         if self.list_of:
             return self.list_of
         plain = get_args(self.type)[0] if get_origin(self.type) is Annotated else self.type
@@ -77,7 +87,7 @@ class Definition(Struct, frozen=True):
     def _range(self) -> str:
         low, high = self.minimum, self.maximum
         if high in (None, INT64_MAX):
-            return "" if low is None else f" of at least {low}"
+            return "" if low in (None, INT64_MIN) else f" of at least {low}"
         return f" up to {high}" if low is None else f" from {low} to {high}"
 
 
@@ -121,7 +131,7 @@ def lookup(known: Mapping[str, Definition], key: str, what: str) -> Definition:
 
 
 def nearest(key: str, known: Iterable[str]) -> str:
-    """Return a phrase that suggests the known key most similar to `key`, or lists all if none is similar."""
+    """Return a phrase that suggests the known key that `key` is a typo of, or else lists all."""
     return _nearest(key[:KEY_SHOWN], tuple(sorted(known)))
 
 
@@ -130,5 +140,5 @@ def _nearest(key: str, names: Sequence[str]) -> str:
     """Find the nearest key. The result is cached: it takes half a millisecond, and the same mistake may be in a
     thousand topics.
     """
-    close = difflib.get_close_matches(key, names, n=1, cutoff=0.5)
-    return f"; did you mean {close[0]!r}?" if close else f"; known are {', '.join(names)}"
+    close = intended_key(key, names)
+    return f"; did you mean {close!r}?" if close else f"; known are {', '.join(names)}"

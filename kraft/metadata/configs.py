@@ -5,15 +5,17 @@ from collections.abc import Mapping
 from msgspec import structs
 
 from ottla.kraft.metadata.client_metrics import CLIENT_METRICS_KEYS, check_client_metrics
-from ottla.kraft.metadata.config_definitions import SAFETY_KEYS, TOPIC_SYNONYMS
+from ottla.kraft.metadata.config_definitions import BROKER_KEYS, SAFETY_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import check, check_together
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, MetadataError, Refusal
 from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
+from ottla.kraft.metadata.kafka_settings import is_ignored
+from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.records import CLUSTER, Config, ConfigResource, ResourceType
-from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered
-from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
+from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
+from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics
 
 _ELECTION_KEYS = frozenset([*SAFETY_KEYS, *(TOPIC_SYNONYMS[key] for key in SAFETY_KEYS)])
 
@@ -36,9 +38,31 @@ def alter_configs(draft: Draft, request: AlterConfigs) -> ControllerResult:
     return ControllerResult([], reply) if request.validate_only else draft.result(reply)
 
 
+def accepted_without_effect(request: ControllerRequest, reply: Reply) -> set[str]:
+    """Return the keys of Kafka without meaning here that a request has set."""
+    keys: set[str] = set()
+    if isinstance(request, CreateTopics) and isinstance(reply, TopicsCreated):
+        for topic, created in zip(request.topics, reply.topics, strict=True):
+            if created.refusal is None:
+                keys |= topic.configs.keys() & KAFKA_TOPIC_KEYS
+    elif isinstance(request, AlterConfigs) and isinstance(reply, ConfigsAltered):
+        for change, altered in zip(request.changes, reply.changes, strict=True):
+            if altered.refusal is None and change.resource.type == ResourceType.BROKER:
+                keys |= change.set.keys() - BROKER_KEYS.keys()
+            elif altered.refusal is None:
+                keys |= change.set.keys() & KAFKA_TOPIC_KEYS
+    return keys
+
+
 def _alter(draft: Draft, change: ConfigChange) -> None:
     resource = change.resource
     _check_resource(draft, resource)
+    if resource.type == ResourceType.BROKER:
+        change = structs.replace(
+            change,
+            set={key: value for key, value in change.set.items() if not is_ignored(key, value)},
+            unset=tuple(key for key in change.unset if not is_ignored(key, "")),
+        )
     both = sorted(change.set.keys() & set(change.unset))
     if both:
         raise InvalidConfigError(f"{', '.join(both)} cannot be set and unset in one change")

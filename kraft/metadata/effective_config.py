@@ -23,6 +23,7 @@ from ottla.kraft.metadata.config_definitions import (
 from ottla.kraft.metadata.config_engine import Definition, lookup
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
 
 NOTHING: Mapping[str, str] = {}
@@ -163,8 +164,16 @@ def describe_broker(found: ConfigLayers) -> list[EffectiveValue]:
 def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
     """Check that `key=value` (None: remove) may be set on a resource. Raises InvalidConfigError."""
     if resource.type == ResourceType.TOPIC:
-        definition = lookup(TOPIC_KEYS, key, "topic")
+        definition = _topic_definition(key)
+        if key == "remote.storage.enable" and value is not None and definition.parse(value):
+            raise InvalidConfigError(f"{key}={value!r} is not supported: Ottla has no tiered storage; remove the key")
     else:
+        if reason := refusal_reason(key):
+            raise InvalidConfigError(f"{key} is not supported: {reason}")
+        if key in OTHER_SPELLINGS:
+            ours = OTHER_SPELLINGS[key]
+            advice = f"; set {ours} to the same time in milliseconds" if ours in BROKER_KEYS else ""
+            raise InvalidConfigError(f"{key} can be set only when a node starts{advice}")
         definition = lookup(BROKER_KEYS, key, "broker")
         if resource != CLUSTER and key in CLUSTER_ONLY_KEYS:
             raise InvalidConfigError(
@@ -174,6 +183,13 @@ def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
     if value is not None:
         definition.parse(value)
     return definition
+
+
+def _topic_definition(key: str) -> Definition:
+    for topic_key, broker_key in TOPIC_SYNONYMS.items():
+        if key == broker_key != topic_key:
+            raise InvalidConfigError(f"unknown topic configuration {key!r}; did you mean {topic_key!r}?")
+    return lookup(TOPIC_KEYS, key, "topic")
 
 
 def check_together(found: ConfigLayers) -> None:

@@ -18,9 +18,7 @@ if TYPE_CHECKING:
 
 
 def recover(
-    config: Annotated[
-        Path | None, typer.Option("--config", help="The node's TOML file, as for `ottla server`.")
-    ] = None,
+    config: Annotated[Path | None, typer.Option("--config", help="The node's file, as for `ottla server`.")] = None,
     set_: Annotated[list[str] | None, typer.Option("--set", metavar="KEY=VALUE", help="As for `ottla server`.")] = None,
     look: Annotated[bool, typer.Option("--look", help="Only show the last entry of this node's metadata log.")] = False,
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,

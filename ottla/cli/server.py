@@ -10,7 +10,7 @@ from ottla.cli import common
 
 def server(
     config: Annotated[
-        Path | None, typer.Option("--config", help="A TOML file of settings; `ottla local init` writes examples.")
+        Path | None, typer.Option("--config", help="A TOML or .properties file; `ottla local init` writes examples.")
     ] = None,
     set_: Annotated[
         list[str] | None,

@@ -15,12 +15,6 @@ def _changed(scenario: str, *changes: tuple[int, Any]) -> Any:
     return answer
 
 
-def _settings() -> Any:
-    answer = _changed("describe topic configs", (4, [UNKNOWN, []]))
-    answer[0][1] = [each for each in answer[0][1] if each[0] != "file.delete.delay.ms"]
-    return answer
-
-
 DIFFERENCES: dict[str, tuple[Any, str]] = {
     "produce: an unknown compression": (
         ["UNSUPPORTED_COMPRESSION_TYPE", -1],
@@ -71,21 +65,14 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         _changed("alter configs", (9, ["INVALID_REQUEST"]), (12, [UNKNOWN]), (13, ["NONE"])),
         "an unknown operation is told as such; settings can be made for a broker that is to come",
     ),
-    "describe topic configs": (
-        _settings(),
-        "files are removed at once, so there is no delay to show; no topic has a bad name",
-    ),
+    "describe topic configs": (_changed("describe topic configs", (4, [UNKNOWN, []])), "no topic has a bad name"),
     "describe broker configs": (
         ["NONE", "BROKER_ID_NOT_REGISTERED", "BROKER_ID_NOT_REGISTERED", "NONE"],
         "any broker answers for any other, and says when there is none",
     ),
     "dynamic broker settings": (
-        _changed(
-            "dynamic broker settings",
-            (1, ["log.cleaner.threads", ["INVALID_CONFIG"], ["NONE"]]),
-            (4, ["num.io.threads", ["INVALID_CONFIG"], ["NONE"]]),
-        ),
-        "a wrong value is told as such; what is not known here is not set, so that deleting it does nothing",
+        _changed("dynamic broker settings", (1, ["log.cleaner.threads", ["INVALID_CONFIG"], ["NONE"]])),
+        "a wrong value is told as such",
     ),
     "throttled rate": (
         [["INVALID_CONFIG"] if each == ["INVALID_REQUEST"] else each for each in recorded()["throttled rate"]],

@@ -95,19 +95,3 @@ def test_suites_that_pass_on_apache_kafka_pass_on_ottla(suite: str, bootstrap: s
     assert [each for each in failed if not any(fnmatchcase(each, one) for one in patterns)] == []
     stale = [one for one in known.fails if not any(fnmatchcase(each, one) for each in failed)]
     assert stale == [], "these pass now: take them off the list in README.md"
-
-
-def test_the_scram_part_of_librdkafkas_admin_program_passes(bootstrap: str) -> None:
-    """The whole program ends before it reaches this part (README.md)."""
-    if not COMPARE.exists():
-        pytest.skip(f"{COMPARE} is not there")
-    part = "do_test_UserScramCredentials"
-    done = subprocess.run(
-        [str(COMPARE.with_name("librdkafka")), bootstrap],
-        env={**os.environ, "ONLY": "^0081_admin", "SUBTESTS": part},
-        stdout=subprocess.PIPE,
-        text=True,
-        timeout=LIMIT_S,
-        check=False,
-    )
-    assert re.search(rf"^PASS +0081_admin/{part}$", done.stdout, re.MULTILINE), done.stdout

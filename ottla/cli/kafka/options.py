@@ -1,7 +1,6 @@
 """Options that all of Kafka's tools share, and the execution of their commands."""
 
 import argparse
-import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NoReturn
@@ -11,6 +10,7 @@ import typer
 from ottla.cli import common
 from ottla.client.security.client_config import COMMAND_CONFIG, ClientConfig
 from ottla.client.security.client_settings import ClientConfigError, security_properties
+from ottla.properties import parse_properties
 
 PASS_ON: dict[str, Any] = {"allow_extra_args": True, "ignore_unknown_options": True, "help_option_names": []}
 """Makes typer pass all arguments to `parser`."""
@@ -61,15 +61,11 @@ def properties(given: list[str] | None, config: Mapping[str, str] | None = None)
 
 
 def property_file(path: str) -> dict[str, str]:
-    """Parse a file of `key=value` lines, for argparse. Raises ArgumentTypeError."""
+    """Parse a `.properties` file, for argparse. Raises ArgumentTypeError."""
     try:
-        lines = [each.strip() for each in Path(path).read_text("utf-8").splitlines()]
+        return parse_properties(Path(path).read_text("utf-8"))
     except (OSError, UnicodeDecodeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
-    # A backslash continues a line, as is usual for sasl.jaas.config and inline certificates.
-    text = "\n".join(each for each in lines if each and each[0] not in "#!")
-    said = properties(re.sub(r"\\\n", "", text).splitlines())
-    return {key.strip(): value.strip() for key, value in said.items()}
 
 
 def last_word(made: argparse.ArgumentParser, option: str, given: str, known: Sequence[str]) -> str:

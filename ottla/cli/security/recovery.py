@@ -10,7 +10,10 @@ from ottla.cli.security.users import Generate, PasswordFile, UserName, read_pass
 
 DATA_DIR = Path("ottla-data")
 DataDir = Annotated[
-    Path, typer.Option("--data-dir", envvar="OTTLA_LOG_DIR", metavar="DIR", help="The log.dir of a running node.")
+    Path,
+    typer.Option(
+        "--data-dir", envvar=["OTTLA_LOG_DIRS", "OTTLA_LOG_DIR"], metavar="DIR", help="The log.dir of a running node."
+    ),
 ]
 
 

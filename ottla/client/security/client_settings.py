@@ -1,6 +1,5 @@
 """Checks the settings of a client's configuration. The keys are those of Kafka's Java client and of librdkafka."""
 
-import difflib
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -8,6 +7,7 @@ from pathlib import Path
 from ottla.certificates.pem_sources import PEM_KEYS
 from ottla.errors import ErrorCode, OttlaError
 from ottla.secret import Secret
+from ottla.setting_names import intended_key
 
 BOOTSTRAP, PROTOCOL, MECHANISM = "bootstrap.servers", "security.protocol", "sasl.mechanism"
 USER, PASSWORD, PASSWORD_FILE = "sasl.username", "sasl.password", "sasl.password.location"
@@ -39,8 +39,8 @@ def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Sec
     for name, value in _flattened(given):
         key = _SYNONYMS.get(name, name)
         if key not in KEYS:
-            near = difflib.get_close_matches(key, KEYS, n=1)
-            raise ClientConfigError(f"unknown key {key}" + (f"; did you mean {near[0]}?" if near else ""))
+            near = intended_key(key, KEYS)
+            raise ClientConfigError(f"unknown key {key}" + (f"; did you mean {near}?" if near else ""))
         if key in _CHOICES and (value := value.upper()) not in _CHOICES[key]:
             raise ClientConfigError(f"{key} = {value!r}: must be one of {', '.join(_CHOICES[key])}")
         found.pop(key, None)

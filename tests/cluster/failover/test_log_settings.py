@@ -9,6 +9,7 @@ from ottla.cluster.failover.log_settings import TopicSettings, log_config
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS, THROTTLED_REPLICAS_KEYS, TOPIC_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource
+from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.storage.log_config import LogConfig
 from tests.kraft.metadata.lab import Lab
 
@@ -22,7 +23,7 @@ OTHER: dict[str, str] = {
     "min.cleanable.dirty.ratio": "0.25",
     "records.check.enable": "true",
 }
-LOG_KEYS = sorted(TOPIC_KEYS.keys() - NOT_OF_THE_LOG)
+LOG_KEYS = sorted(TOPIC_KEYS.keys() - NOT_OF_THE_LOG - KAFKA_TOPIC_KEYS - {"flush.messages", "flush.ms"})
 
 
 @pytest.mark.parametrize("key", LOG_KEYS)
@@ -34,6 +35,21 @@ def test_every_setting_has_an_effect(key: str, at: str) -> None:
     changed = _changes(log_config(ConfigLayers(**config_layers)))
     assert len(changed) == 1
     assert as_text(next(iter(changed.values()))) in (text, "compact,delete")
+
+
+@pytest.mark.parametrize("key", ["flush.messages", "flush.ms"])
+def test_a_limit_on_unflushed_records_never_weakens_the_flush_policy(key: str) -> None:
+    def flush(policy: str, limit: str) -> str:
+        return log_config(ConfigLayers(topic={"flush.policy": policy, key: limit})).flush
+
+    unlimited = TOPIC_KEYS[key].default_text
+    assert [flush("sync", unlimited), flush("sync", "1000"), flush("os", "1000")] == ["sync"] * 3
+    assert flush("os", unlimited) == "os"
+
+
+def test_an_empty_cleanup_policy_keeps_all_records() -> None:
+    config = log_config(ConfigLayers(topic={"cleanup.policy": ""}))
+    assert (config.deletes, config.compacts) == (False, False)
 
 
 def test_producer_expiry_follows_the_broker_setting() -> None:

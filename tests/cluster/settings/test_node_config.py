@@ -8,7 +8,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings.node_config import ENVIRONMENT_PREFIX, known_keys, load
+from ottla.cluster.settings.node_config import known_keys, load
+from ottla.cluster.settings.sources import ENVIRONMENT_PREFIX
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 
 LEAST = ["node.id=1", "controller.quorum.voters=1@localhost:9190"]

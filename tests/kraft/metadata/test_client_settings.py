@@ -33,7 +33,7 @@ def test_a_group_has_its_own_timeouts_within_the_brokers_limits() -> None:
         ({SESSION: "60001"}, ErrorCode.INVALID_CONFIG, "max.session.timeout.ms=60000"),
         ({HEARTBEAT: "15001"}, ErrorCode.INVALID_CONFIG, "max.heartbeat.interval.ms=15000"),
         ({HEARTBEAT: "x"}, ErrorCode.INVALID_CONFIG, "whole number"),
-        ({"consumer.session.timeout": "1"}, ErrorCode.INVALID_CONFIG, "did you mean"),
+        ({"consumer.sesion.timeout.ms": "1"}, ErrorCode.INVALID_CONFIG, "did you mean"),
     ],
 )
 def test_invalid_group_settings_are_rejected(values: dict[str, str], code: ErrorCode, words: str) -> None:

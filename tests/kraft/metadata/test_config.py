@@ -38,11 +38,24 @@ TOPIC = topic_resource("orders")
 
 
 def test_defaults_are_kafkas() -> None:
-    """kafka.apache.org/documentation/#topicconfigs, release 4.0."""
+    """kafka.apache.org/documentation/#topicconfigs, release 4.3."""
     kafkas = TOPIC_KEYS.keys() - {"flush.policy", "records.check.enable"}
     assert {key: as_text(TOPIC_KEYS[key].default) for key in kafkas} == {
         "cleanup.policy": "delete",
+        "compression.gzip.level": "-1",
+        "compression.lz4.level": "9",
         "compression.type": "producer",
+        "compression.zstd.level": "3",
+        "file.delete.delay.ms": "60000",
+        "flush.messages": "9223372036854775807",
+        "flush.ms": "9223372036854775807",
+        "local.retention.bytes": "-2",
+        "local.retention.ms": "-2",
+        "preallocate": "false",
+        "remote.log.copy.disable": "false",
+        "remote.log.delete.on.disable": "false",
+        "remote.storage.enable": "false",
+        "segment.jitter.ms": "0",
         "delete.retention.ms": "86400000",
         "follower.replication.throttled.replicas": "",
         "index.interval.bytes": "4096",
@@ -93,8 +106,9 @@ def test_every_key_is_documented_and_accepts_its_own_default(definition: Definit
         ("min.cleanable.dirty.ratio", "nan", "must be a number from 0 to 1"),
         ("unclean.leader.election.enable", "yes", "must be true or false"),
         ("cleanup.policy", "keep", "must be one of delete or compact or compact,delete or"),
+        ("remote.storage.enable", "true", "no tiered storage"),
         ("flush.policy", "never", "must be one of sync, os"),
-        ("max.message.bytes", "104857600", "must be a whole number from 62 to 16711680"),
+        ("max.message.bytes", "104857600", "must be a whole number from 62 to 16777216"),
     ],
 )
 def test_the_error_for_an_invalid_value_names_the_allowed_ones(key: str, value: str, message: str) -> None:
@@ -106,7 +120,7 @@ def test_the_error_for_an_invalid_value_names_the_allowed_ones(key: str, value: 
 @pytest.mark.parametrize(
     ("key", "nearest"),
     [
-        ("retention.m", "retention.ms"),
+        ("retension.ms", "retention.ms"),
         ("retention_ms", "retention.ms"),
         ("min.insync.replica", "min.insync.replicas"),
         ("unclean.leader.election", "unclean.leader.election.enable"),
@@ -118,9 +132,35 @@ def test_the_error_for_an_unknown_key_suggests_a_similar_one(key: str, nearest: 
         check(TOPIC, key, "1")
 
 
-def test_the_error_for_an_unknown_key_without_a_similar_one_lists_all_keys() -> None:
+@pytest.mark.parametrize(
+    ("key", "text", "value"),
+    [
+        ("retention.ms", "+1000", 1000),
+        ("retention.ms", "007", 7),
+        ("retention.bytes", "-2", -2),
+        ("min.cleanable.dirty.ratio", ".5", 0.5),
+        ("cleanup.policy", "", ""),
+        ("max.message.bytes", "16777216", 16 << 20),
+        ("remote.storage.enable", "FALSE", False),
+    ],
+)
+def test_values_that_kafka_accepts_are_accepted(key: str, text: str, value: object) -> None:
+    assert check(TOPIC, key, text).parse(text) == value
+
+
+@pytest.mark.parametrize(
+    ("key", "reason"),
+    [("log.retention.hours", "log.retention.ms to the same time in milliseconds"), ("delete.topic.enable", "ACL")],
+)
+def test_a_broker_key_of_kafka_is_refused_with_the_reason(key: str, reason: str) -> None:
+    with pytest.raises(InvalidConfigError, match=reason):
+        check(CLUSTER, key, "false")
+
+
+@pytest.mark.parametrize("key", ["qqq", "retention.hours", "retention"])
+def test_the_error_for_an_unknown_key_without_a_similar_one_lists_all_keys(key: str) -> None:
     with pytest.raises(InvalidConfigError, match=r"known are cleanup\.policy, .*unclean"):
-        check(TOPIC, "qqq", "1")
+        check(TOPIC, key, "1")
 
 
 @given(st.integers(-(2**70), 2**70))

@@ -4,6 +4,7 @@ import pytest
 
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import replies
+from ottla.kraft.metadata.configs import accepted_without_effect
 from ottla.kraft.metadata.effective_config import broker_resource, topic_resource
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
@@ -28,6 +29,23 @@ def test_values_are_normalized_set_and_unset() -> None:
     assert TOPIC not in lab.image.configs
 
 
+def test_settings_of_kafka_without_meaning_are_accepted_and_reported() -> None:
+    lab = lab_with_topic()
+    request = AlterConfigs(
+        changes=(
+            ConfigChange(resource=TOPIC, set={"preallocate": "true", "retention.ms": "7"}),
+            ConfigChange(resource=CLUSTER, set={"num.io.threads": "4"}, unset=("background.threads",)),
+            ConfigChange(resource=broker_resource(1), set={"delete.topic.enable": "false"}),
+        )
+    )
+    assert accepted_without_effect(request, lab.ask(request, replies.ConfigsAltered)) == {
+        "preallocate",
+        "num.io.threads",
+    }
+    assert lab.image.config(TOPIC) == {"preallocate": "true", "retention.ms": "7"}
+    assert "num.io.threads" not in lab.image.cluster_config
+
+
 def test_an_unchanged_value_writes_no_record() -> None:
     lab = lab_with_topic()
     lab.configure(TOPIC, {"retention.ms": "7"})
@@ -39,8 +57,8 @@ def test_an_unchanged_value_writes_no_record() -> None:
 @pytest.mark.parametrize(
     ("resource", "values", "unset", "code", "words"),
     [
-        (TOPIC, {"retention.msec": "1"}, (), ErrorCode.INVALID_CONFIG, "did you mean"),
-        (TOPIC, {}, ("retention.msec",), ErrorCode.INVALID_CONFIG, "did you mean"),
+        (TOPIC, {"retension.ms": "1"}, (), ErrorCode.INVALID_CONFIG, "did you mean"),
+        (TOPIC, {}, ("retension.ms",), ErrorCode.INVALID_CONFIG, "did you mean"),
         (TOPIC, {"retention.ms": "x"}, (), ErrorCode.INVALID_CONFIG, "whole number"),
         (TOPIC, {"retention.ms": "1"}, ("retention.ms",), ErrorCode.INVALID_CONFIG, "in one"),
         (topic_resource("u"), {}, (), ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "'u'"),

@@ -177,7 +177,7 @@ def test_a_broker_is_asked_itself_what_its_file_says(ottla: Ottla, broker: int) 
 
 def test_wrong_settings_are_refused_by_name(ottla: Ottla) -> None:
     for words, said in (
-        ("--set log.retention.m=1", "did you mean 'log.retention.ms'"),
+        ("--set log.retension.ms=1", "did you mean 'log.retention.ms'"),
         ("--set log.retention.ms=soon", "soon"),
         ("--broker 9", "broker 9"),
         ("--broker 1 --set num.partitions=2", "whole cluster"),

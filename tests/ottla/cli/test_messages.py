@@ -105,9 +105,9 @@ def test_a_port_in_use_is_told_before_anything_is_made(tmp_path: Path, free: str
 def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: Path, free: str) -> None:
     folder = tmp_path / "cluster"
     made = ("local", "up", "--dir", str(folder), "--base-port", free)
-    done = ottla(*made, "--set", "log.retention.mz=1")
+    done = ottla(*made, "--set", "log.retension.ms=1")
     assert done.returncode == 1
-    assert "unknown key log.retention.mz in --set; did you mean log.retention.ms?" in done.stderr
+    assert "unknown key log.retension.ms in --set; did you mean log.retention.ms?" in done.stderr
     done = ottla(*made, "--set", "log.retention.ms=soon")
     assert done.returncode == 1
     assert "log.retention.ms='soon'" in done.stderr

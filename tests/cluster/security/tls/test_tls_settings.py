@@ -37,7 +37,7 @@ def test_a_listener_overrides_settings_from_every_source(tmp_path: Path) -> None
 
 
 def test_a_misspelled_override_in_the_environment_is_refused() -> None:
-    with pytest.raises(ConfigurationError, match=r"did you mean listener\.name\.kafka\.ssl\.client\.auth"):
+    with pytest.raises(ConfigurationError, match=r"did you mean OTTLA_LISTENER_NAME_KAFKA_SSL_CLIENT_AUTH"):
         load(None, {"OTTLA_LISTENER_NAME_KAFKA_SSL_CLIENT_AUT": "required"}, [])
 
 

@@ -1,0 +1,93 @@
+"""Reads the sources of a node's settings: a file, the environment and `--set`. It does not check keys or values."""
+
+import re
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.settings.listener_overrides import PREFIX, override_in_environment
+from ottla.properties import parse_properties
+
+ENVIRONMENT_PREFIX = "OTTLA_"
+ENVIRONMENT = "the environment"
+_NOT_SETTINGS = re.compile(
+    # Our clients and commands, our compose files, our tests.
+    r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR"
+    r"|CLIENTS|HOST"
+    r"|ALL_LANGUAGES|CUTS|ENDURANCE_S|KAFKA_ORACLE|SOAK|TEST_\w+)"
+)
+_SERVICE_LINK = re.compile(
+    r"(OTTLA|KAFKA)_PORT=.*|\w+_PORT=(tcp|udp|sctp)://.*"
+    r"|\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*"
+)
+"""Matches NAME=value of the variables that Kubernetes derives from the names of services."""
+
+
+class GivenSetting(NamedTuple):
+    """One setting as the operator wrote it. name: the key, or the name of the variable."""
+
+    key: str
+    value: Any
+    name: str
+    origin: str
+
+    def __repr__(self) -> str:
+        """Say where the setting is. The value may be a secret."""
+        return f"{self.name} in {self.origin}"
+
+
+def from_file(file: Path) -> list[GivenSetting]:
+    """Read a TOML file, or Java properties if the name ends with `.properties`. Raises ConfigurationError."""
+    import tomllib
+
+    try:
+        text = file.read_text(encoding="utf-8")
+        table = parse_properties(text) if file.suffix == ".properties" else tomllib.loads(text)
+    except FileNotFoundError:
+        raise ConfigurationError(f"{file} does not exist; `ottla local init` writes one") from None
+    except (OSError, UnicodeDecodeError) as error:
+        raise ConfigurationError(f"{file} cannot be read: {error}") from None
+    except tomllib.TOMLDecodeError as error:
+        raise ConfigurationError(
+            f"{file} cannot be read as TOML: {error}; the name of a file in Kafka's format must end with .properties"
+        ) from None
+    # A long word may be a line of a private key, after a line that lacks its backslash.
+    return [
+        GivenSetting(key, value, key if "." in key or len(key) < 32 else f"{key[:8]}...", str(file))
+        for key, value in _flatten("", table)
+    ]
+
+
+def _flatten(prefix: str, table: Mapping[str, Any]) -> Iterator[tuple[str, Any]]:
+    for key, value in table.items():
+        if isinstance(value, dict):
+            yield from _flatten(f"{prefix}{key}.", value)
+        else:
+            yield f"{prefix}{key}", value
+
+
+def from_environment(
+    environment: Mapping[str, str], known: Collection[str], prefix: str = ENVIRONMENT_PREFIX
+) -> Iterator[GivenSetting]:
+    """Read OTTLA_NODE_ID as node.id and so on. Variables that belong to other programs are left out."""
+    for name, value in sorted(environment.items()):
+        if name.startswith(prefix) and not (_NOT_SETTINGS.fullmatch(name) or _SERVICE_LINK.match(f"{name}={value}")):
+            key = name.removeprefix(prefix).lower().replace("_", ".")
+            key = override_in_environment(key, known) if key.startswith(PREFIX) else key
+            yield GivenSetting(key, value, name, ENVIRONMENT)
+
+
+def environment_name(key: str) -> str:
+    """Return the variable that sets a key."""
+    return ENVIRONMENT_PREFIX + key.upper().replace(".", "_")
+
+
+def from_assignments(assignments: Iterable[str], origin: str) -> Iterator[GivenSetting]:
+    """Read `key=value` arguments. Raises ConfigurationError."""
+    for assignment in assignments:
+        key, equals, value = assignment.partition("=")
+        if not equals:
+            # The rest may be a secret.
+            raise ConfigurationError(f"--set {re.split(r'[^A-Za-z0-9_.]', assignment)[0]}: expected key=value")
+        yield GivenSetting(key.strip(), value.strip(), key.strip(), origin)

@@ -1,0 +1,29 @@
+"""Reads Java's `.properties` format, in which Kafka's brokers and tools keep their settings."""
+
+import re
+
+_LINE = re.compile(r"[ \t\f]*+(?:[#!][^\n]*|((?:\\.|[^\\\n])*)\\?)(?:\n|\Z)", re.DOTALL)
+_CONTINUATION = re.compile(r"(\\\\)|\\\n[ \t\f]*")
+_ENTRY = re.compile(r"((?:\\.|[^\\=: \t\f])*)[ \t\f]*[=:]?[ \t\f]*(.*)")
+_ESCAPE = re.compile(r"\\(u[0-9a-fA-F]{4}|.)")
+_CONTROL_CHARACTERS = {"t": "\t", "n": "\n", "r": "\r", "f": "\f"}
+
+
+def parse_properties(text: str) -> dict[str, str]:
+    """Return the entries as `java.util.Properties.load` does, with values stripped as in Kafka. Lines end with LF."""
+    entries = {}
+    for line in _LINE.findall(text.removeprefix("\ufeff")):
+        entry = _ENTRY.fullmatch(_CONTINUATION.sub(r"\1", line))
+        assert entry is not None
+        if entry[0]:
+            entries[_unescaped(entry[1])] = _unescaped(entry[2]).strip()
+    return entries
+
+
+def _unescaped(text: str) -> str:
+    def character(escape: re.Match[str]) -> str:
+        code = escape[1]
+        return chr(int(code[1:], 16)) if len(code) > 1 else _CONTROL_CHARACTERS.get(code, code)
+
+    # Java writes a character above U+FFFF as two escapes.
+    return _ESCAPE.sub(character, text).encode("utf-16", "surrogatepass").decode("utf-16", "replace")
