@@ -13,7 +13,8 @@ RUN python3 -m venv /opt/ottla \
  && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt pip \
  && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt --build-constraint constraints.txt ".[console]" \
  && rm -rf /src \
- && useradd --system --home-dir /var/lib/ottla --create-home ottla
+ && useradd --system --home-dir /var/lib/ottla --create-home ottla \
+ && chmod 750 /var/lib/ottla
 ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1
 COPY docker/ready /usr/local/bin/ottla-ready
 COPY docker/node.toml /etc/ottla/node.toml

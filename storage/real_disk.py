@@ -23,6 +23,8 @@ from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 
+FOLDER_MODE, FILE_MODE = 0o750, 0o640
+"""Owner and group only: the logs hold records and SCRAM keys."""
 SYNC_THREADS = 4
 SYNCFS_FROM_FILES = 9
 """From this many dirty files on, one `syncfs` is cheaper than an `fdatasync` for each (measured)."""
@@ -147,7 +149,7 @@ class RealDisk:
     def __init__(self, root: Path | str, *, sync_threads: int = SYNC_THREADS) -> None:
         self.root = Path(root)
         try:
-            self.root.mkdir(parents=True, exist_ok=True)
+            self.root.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
             self._root_fd = os.open(self.root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
         except OSError as error:
             raise DataDirectoryError(
@@ -178,7 +180,7 @@ class RealDisk:
         except FileNotFoundError:
             if not create:
                 raise
-        file = RealFile(path, os.open(full, flags | os.O_CREAT, 0o644))
+        file = RealFile(path, os.open(full, flags | os.O_CREAT, FILE_MODE))
         self._names_changed(path)
         return file
 
@@ -200,7 +202,7 @@ class RealDisk:
             return
         if _parent(path) != path:
             self.make_folder(_parent(path))
-        os.mkdir(full)
+        os.mkdir(full, FOLDER_MODE)
         self._names_changed(path)
 
     def read_file(self, path: str) -> bytes:
@@ -324,7 +326,7 @@ class RealDisk:
 
     def lock(self, path: str) -> DiskLock:
         """Lock a file against other processes. Raises DataDirectoryError naming the owner, and OSError."""
-        fd = os.open(self._full(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+        fd = os.open(self._full(path), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, FILE_MODE)
         try:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             os.ftruncate(fd, 0)

@@ -2,6 +2,8 @@
 
 import asyncio
 import resource
+import shlex
+import stat
 from pathlib import Path
 from typing import Protocol
 
@@ -9,8 +11,11 @@ from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.peers.network import PeerNetwork
+from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError
+
+log = get_logger("node")
 
 
 class MountedDisk(Disk, Protocol):
@@ -56,19 +61,24 @@ class HostPlatform:
     def mount(self, log_dir: str) -> MountedDisk:
         """Open the data directory and raise the limit of open files, because every log segment is an open file."""
         # Imported here because not every node uses a real disk.
-        from ottla.storage.real_disk import RealDisk
+        from ottla.storage.real_disk import FOLDER_MODE, RealDisk
 
         soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
         if soft != hard:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         root = Path(log_dir)
         try:
-            root.mkdir(parents=True, exist_ok=True)
+            root.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
         except OSError as error:
             raise DataDirectoryError(
                 f"log.dir {root} cannot be created: {error.strerror}; grant this user permission, or choose another "
                 "folder"
             ) from None
+        if root.stat().st_mode & (stat.S_IROTH | stat.S_IXOTH):
+            log.warning(
+                "other users can read the data directory, which holds records and credentials",
+                to_change_it=f"`chmod o-rwx {shlex.quote(log_dir)}`",
+            )
         return RealDisk(root)
 
     def wired(self, network: PeerNetwork) -> PeerNetwork:
