@@ -155,6 +155,8 @@ class Node:
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
+            if self._access is not None:
+                services.log_dir.on_audit_event.add(self._access.audit.record_event)
             broker.produce.slow_requests.set_threshold(self._config.slow_request_threshold_ms)
             if self._config.console_enable:
                 watch.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)

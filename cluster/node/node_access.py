@@ -45,8 +45,10 @@ class NodeAccess:
         folder = Path(config.log_dir)
         # An embedded node may keep its data in memory.
         self._folder = folder if (folder / LOCK_FILE).exists() else None
-        self._sink = self._audit_sink()
-        self.audit = AuditLog(broker.node_id, broker.clock, self._sink)
+        file = self._audit_file()
+        to_topic = config.audit_log_destination == "topic"
+        self._sink: AuditSink | None = AuditTopic(broker.admin, broker.publish, broker.clock) if to_topic else file
+        self.audit = AuditLog(broker.node_id, broker.clock, self._sink, file if to_topic else None)
         self._logins = NodeLogins(broker.metadata, broker.clock, self.audit, config.max_failed_logins_per_ip)
         self._tokens: dict[TokenSettings, TokenVerifier] = {}
         self._has_first_admin = has_first_admin(config)
@@ -57,10 +59,8 @@ class NodeAccess:
             listener.authenticator = Authenticator(listener.sasl, self._logins, tokens and self._verifier(tokens))
         self._connect()
 
-    def _audit_sink(self) -> AuditSink | None:
-        broker, config = self._broker, self._broker.config
-        if config.audit_log_destination == "topic":
-            return AuditTopic(broker.admin, broker.publish, broker.clock)
+    def _audit_file(self) -> AuditFile | None:
+        config = self._broker.config
         if config.audit_log_destination == "none" or not (config.audit_log_location or self._folder):
             return None
         path = Path(config.audit_log_location or Path(config.log_dir, "audit", "audit.log"))
@@ -83,6 +83,8 @@ class NodeAccess:
         broker.environment.counters.audit = self.audit.counters
         broker.metadata.on_change.add(self._metadata_changed)
         broker.admin.on_change.add(self._changed)
+        broker.delete_records.on_audit_event.add(self.audit.record_event)
+        broker.groups.audit.on_audit_event.add(self.audit.record_event)
         if isinstance(broker.authorizer, StandardAuthorizer):
             broker.authorizer.on_denial.add(self._denied)
         for tls in self._security.certificates:
@@ -113,8 +115,11 @@ class NodeAccess:
 
     async def _write_audit_log(self) -> None:
         if isinstance(self._sink, AuditTopic):
-            await self.ready.wait()
-            await self.audit.run_audit_writer()
+            try:
+                await self.ready.wait()
+                await self.audit.run_audit_writer()
+            finally:
+                await run_uncancelled(self.audit.flush_to_fallback())
         elif self._sink is not None:
             try:
                 await self.audit.run_audit_writer()

@@ -12,7 +12,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
-from ottla.cluster.security.authorization.requirements import INTERNAL_CREATION
+from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE
 from ottla.cluster.security.authorization.standard_authorizer import is_broker
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -39,6 +39,7 @@ from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
+    AlterConfigs,
     ControllerRequest,
     CreatePartitions,
     CreateTopics,
@@ -145,9 +146,7 @@ class AdminService:
         done = []
         yield_budget = YieldBudget()
         if not is_broker(caller):
-            if isinstance(request, CreateTopics) and any(each.name in RESERVED_TOPICS for each in request.topics):
-                # The creator chooses the retention and the replicas of the audit log, or of all groups' offsets.
-                self._authorizer.authorize(caller, INTERNAL_CREATION, *THE_CLUSTER)
+            self._authorize_internal_topics(caller, request)
             await self.confirm_acls(_max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.none:
                 self._quotas.take_mutations(caller, self._mutations(request))
@@ -158,6 +157,23 @@ class AdminService:
         reply = merge_replies(request, done)
         await yield_budget.pause()
         return reply
+
+    def _authorize_internal_topics(self, caller: Caller, request: ControllerRequest) -> None:
+        """Require a right on the cluster, because a right on all topics must not cover the audit log or the offsets."""
+        names: Iterable[str] = ()
+        match request:
+            case CreateTopics():
+                names = (topic.name for topic in request.topics)
+            case CreatePartitions():
+                names = (request.topic,)
+            case DeleteTopics():
+                names = request.names
+            case AlterConfigs():
+                resources = {change.resource for change in request.changes}
+                if not resources.isdisjoint(map(topic_resource, RESERVED_TOPICS)):
+                    self._authorizer.authorize(caller, "AlterConfigs", *THE_CLUSTER)
+        if not RESERVED_TOPICS.isdisjoint(names):
+            self._authorizer.authorize(caller, INTERNAL_CHANGE, *THE_CLUSTER)
 
     async def _ask(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
         try:

@@ -2,6 +2,8 @@
 
 from typing import NamedTuple
 
+from ottla.callbacks import Callbacks
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -22,6 +24,7 @@ class DeleteRecordsService:
 
     def __init__(self, partitions: ServedPartitions) -> None:
         self._find = partitions.find
+        self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     async def delete(self, caller: Caller, topic: str, index: int, before_offset: int) -> RecordDeletion:
         """Delete the records before an offset; -1 means the high watermark. On return the deletion is durable on the
@@ -42,6 +45,10 @@ class DeleteRecordsService:
                     f"records of {partition.name} can be deleted up to the high watermark {committed}, not {wanted}"
                 )
             if partition.log.advance_log_start(wanted):
+                detail = f"partition {index}, before offset {wanted}"
+                self.on_audit_event.run(
+                    AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"topic:{topic}", detail=detail)
+                )
                 await partition.log.checkpoint()
                 self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
                 partition.high_watermark_moved()

@@ -5,7 +5,7 @@ Requests and responses are those of the Kafka protocol, because the state of a g
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, NoReturn
 
@@ -39,9 +39,11 @@ from ottla.cluster.groups.requests import (
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.views import CONSUMER, ConsumerGroupView, GroupView, consumer_described, described, listed
+from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.group_audit import GroupAudit
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
@@ -101,6 +103,7 @@ class GroupService:
         self._now_wall_ms = clock.wall_ms
         self._authorizer = authorizer
         self._lease = lease
+        self.audit = GroupAudit(clock)
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
@@ -238,9 +241,14 @@ class GroupService:
     ) -> None:
         self._authorize(caller, "OffsetCommit", request.group_id)
         shard = self._coordinators.shard(request.group_id)
+        audited: AbstractContextManager[None] = nullcontext()
+        if self.audit.on_audit_event and request.generation_id_or_member_epoch < 0:
+            old = shard.require_loaded().offsets.of(request.group_id)
+            audited = self.audit.resetting(caller, request.group_id, old, wanted)
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
-                await shard.ask(Commit(request, wanted))
+                with audited:
+                    await shard.ask(Commit(request, wanted))
         except TimeoutError:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
@@ -311,7 +319,9 @@ class GroupService:
     async def delete(self, caller: Caller, group_id: str) -> None:
         """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""
         self._authorize(caller, "DeleteGroups", group_id)
-        await self._coordinators.shard(group_id).ask(Delete(group_id))
+        shard = self._coordinators.shard(group_id)
+        with self.audit.changing(AuditKind.GROUP_DELETED, caller, group_id):
+            await shard.ask(Delete(group_id))
 
     async def delete_offsets(
         self, caller: Caller, group_id: str, partitions: Sequence[OffsetPartition]
@@ -336,7 +346,10 @@ class GroupService:
         wanted = [each for each, error in outcome.items() if error is None]
         for first in range(0, len(wanted), A_PART):
             await yield_budget.pause()
-            await shard.ask(DeletePositions(group_id, wanted[first : first + A_PART]))
+            part = wanted[first : first + A_PART]
+            names = ", ".join(f"{topic}-{partition}" for topic, partition in part)
+            with self.audit.changing(AuditKind.OFFSETS_DELETED, caller, group_id, names):
+                await shard.ask(DeletePositions(group_id, part))
         return outcome
 
 

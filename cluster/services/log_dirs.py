@@ -2,7 +2,10 @@
 
 from collections.abc import Collection, Iterator, Mapping
 
+from ottla.callbacks import Callbacks
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.cluster.security.caller import Caller
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.stray_logs import StrayLog, StrayLogs
@@ -20,6 +23,7 @@ class LogDirService:
         self._stray_logs = stray_logs
         self._replicas = replicas
         self._disk = disk
+        self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     @property
     def total_bytes(self) -> int:
@@ -45,9 +49,10 @@ class LogDirService:
         """Return record batches of a stray log. Raises the errors of `StrayLogs.read`."""
         return await self._stray_logs.read(folder, offset)
 
-    async def delete_stray_log(self, folder: str) -> None:
+    async def delete_stray_log(self, caller: Caller, folder: str) -> None:
         """Delete a stray log with its records. Raises NoStrayLogError, LogOfflineError."""
         found = await self._stray_logs.delete(folder)
+        self.on_audit_event.run(AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"stray log:{folder}"))
         log.info("stray log deleted", folder=folder, records=found.end_offset - found.start_offset)
 
 

@@ -346,7 +346,7 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     offsets_topic_segment_bytes: Annotated[
         int,
         Meta(
-            ge=1,
+            ge=64,
             le=INT32_MAX,
             description="The segment size of `__consumer_offsets` and `__delayed_records`. It is small so that they "
             "are compacted and loaded quickly.",

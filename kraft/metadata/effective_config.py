@@ -20,9 +20,10 @@ from ottla.kraft.metadata.config_definitions import (
     BrokerConfig,
     TopicConfig,
 )
-from ottla.kraft.metadata.config_engine import Definition, lookup
+from ottla.kraft.metadata.config_engine import Definition, as_text, lookup
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.internal_topic_config import REQUIRED_SETTINGS, check_sufficient, is_sufficient
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
 
@@ -106,12 +107,20 @@ def config_layers(
     image: MetadataImage, *, topic: str | None = None, node_id: int | None = None, static: Mapping[str, str] = NOTHING
 ) -> ConfigLayers:
     """Return the configuration layers of `image` for a topic, as seen by a node."""
-    return ConfigLayers(
+    layers = ConfigLayers(
         NOTHING if topic is None else image.config(topic_resource(topic)),
         NOTHING if node_id is None else image.config(broker_resource(node_id)),
         image.cluster_config,
         static,
     )
+    if topic is None or topic not in REQUIRED_SETTINGS:
+        return layers
+    overrides = {
+        key: value
+        for key, value in REQUIRED_SETTINGS[topic].items()
+        if not is_sufficient(topic, key, layers.topic_value(key)[0])
+    }
+    return msgspec.structs.replace(layers, topic={**layers.topic, **overrides})
 
 
 def topic_resource(name: str) -> ConfigResource:
@@ -165,6 +174,8 @@ def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
     """Check that `key=value` (None: remove) may be set on a resource. Raises InvalidConfigError."""
     if resource.type == ResourceType.TOPIC:
         definition = _topic_definition(key)
+        if value is not None and resource.name in REQUIRED_SETTINGS:
+            check_sufficient(resource.name, key, as_text(definition.parse(value)))
         if key == "remote.storage.enable" and value is not None and definition.parse(value):
             raise InvalidConfigError(f"{key}={value!r} is not supported: Ottla has no tiered storage; remove the key")
     else:

@@ -188,7 +188,7 @@ class GrpcAdmin(GrpcAccess):
 
     async def DeleteStrayLog(self, request: pb.DeleteStrayLogRequest, context: Context) -> pb.DeleteStrayLogResponse:
         """Delete a stray log with its records."""
-        await or_abort(self._log_dir.delete_stray_log(request.folder), context)
+        await or_abort(self._log_dir.delete_stray_log(self._caller(context), request.folder), context)
         return pb.DeleteStrayLogResponse()
 
     async def UnregisterBroker(

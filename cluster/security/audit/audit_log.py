@@ -49,7 +49,9 @@ class _WaitingLine(msgspec.Struct):
 class AuditLog:
     """The audit log of one node. Without a sink it only counts events."""
 
-    def __init__(self, node_id: int, clock: Clock, sink: AuditSink | None) -> None:
+    def __init__(self, node_id: int, clock: Clock, sink: AuditSink | None, fallback: AuditSink | None = None) -> None:
+        """fallback: takes the events that the sink fails to write."""
+        self._fallback = fallback
         self._node_id = node_id
         self._clock = clock
         self._sink = sink
@@ -102,12 +104,26 @@ class AuditLog:
                 await self.flush_events()
 
     async def flush_events(self) -> None:
-        """Write the waiting events. If the sink fails, they keep waiting."""
+        """Write the waiting events. If the sink and the fallback fail, they keep waiting."""
         if self._sink is not None:
             async with self._writing:
-                await self._write_all(self._sink)
+                error = await self._write_all(self._sink)
+                if error is not None and self._fallback is not None:
+                    await self._write_all(self._fallback)
+                if error is not None and not self._has_failed:
+                    outcome = "go to the file" if self._fallback else "wait as long as there is room"
+                    log.warning(f"the audit log cannot be written; events {outcome}", reason=str(error))
+                self._has_failed = error is not None
 
-    async def _write_all(self, sink: AuditSink) -> None:
+    async def flush_to_fallback(self) -> None:
+        """Write the waiting events when the node stops, and the sink no longer works."""
+        if self._fallback is not None:
+            async with self._writing:
+                if error := await self._write_all(self._fallback):
+                    log.warning("the last events of the audit log are lost", reason=str(error))
+
+    async def _write_all(self, sink: AuditSink) -> OSError | OttlaError | None:
+        """Return the error that has ended the writing, if any."""
         if self.counters.dropped > self._reported_drops and not self._waiting[AuditKind.DROPPED]:
             lost = AuditEvent(AuditKind.DROPPED, detail="too many events were waiting to be written")
             self._lines.append(_WaitingLine(lost, self._clock.wall_ms(), self.counters.dropped - self._reported_drops))
@@ -117,13 +133,10 @@ class AuditLog:
             for _ in range(0, len(self._lines), LINES_AT_ONCE):
                 await self._write_oldest(sink)
         except (OSError, OttlaError) as error:
-            if not self._has_failed:
-                log.warning("the audit log cannot be written; events wait as long as there is room", reason=str(error))
-            self._has_failed = True
-            return
-        self._has_failed = False
+            return error
         if not self._lines and self.counters.dropped == self._reported_drops:
             self._has_lines.clear()
+        return None
 
     async def _write_oldest(self, sink: AuditSink) -> None:
         oldest = self._lines[:LINES_AT_ONCE]

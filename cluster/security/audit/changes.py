@@ -1,4 +1,4 @@
-"""Describes changes of ACLs, users and settings for the audit log. Pure."""
+"""Describes changes of ACLs, users and settings, and deletions of topics, for the audit log. Pure."""
 
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, TypeVar
@@ -8,7 +8,13 @@ from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.records import ResourceType
-from ottla.kraft.metadata.replies import ClientQuotasAltered, ConfigsAltered, Reply, ScramCredentialsAltered
+from ottla.kraft.metadata.replies import (
+    ClientQuotasAltered,
+    ConfigsAltered,
+    Reply,
+    ScramCredentialsAltered,
+    TopicsDeleted,
+)
 
 T = TypeVar("T")
 
@@ -30,6 +36,10 @@ def _changes(request: q.ControllerRequest, reply: Reply | None) -> Iterator[tupl
             yield from ((AuditKind.ACL_DELETED, _resource_of(acl), str(acl)) for acl in acls)
         case q.AlterUserScramCredentials():
             yield from _user_changes(request, reply)
+        case q.DeleteTopics(names=names):
+            if isinstance(reply, TopicsDeleted):
+                names = tuple(topic.name for topic in reply.topics if topic.refusal is None)
+            yield from ((AuditKind.TOPIC_DELETED, f"topic:{name}", "") for name in names)
         case q.AlterConfigs(validate_only=False):
             for change in _accepted(request.changes, reply.changes if isinstance(reply, ConfigsAltered) else None):
                 resource = f"{ResourceType(change.resource.type).name.lower()}:{change.resource.name}"

@@ -23,8 +23,8 @@ class Requirement(NamedTuple):
     note: str = ""
 
 
-INTERNAL_CREATION = "CreateTopics (internal)"
-"""The row for a CreateTopics request that names an internal topic."""
+INTERNAL_CHANGE = "ChangeInternalTopic"
+"""The row for a request that creates, extends or deletes an internal topic."""
 FREE = Requirement({})
 _WRITE = Requirement({TOPIC: Operation.WRITE})
 _READ = Requirement({TOPIC: Operation.READ})
@@ -42,7 +42,10 @@ _BY_RESOURCE = (
     "For the settings of a topic or group, the client needs the right on that topic or group. For all other settings, "
     "it needs the right on the cluster."
 )
-_ALTER_CONFIGS = Requirement(dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.ALTER_CONFIGS), _BY_RESOURCE)
+_ALTER_CONFIGS = Requirement(
+    dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.ALTER_CONFIGS),
+    f"{_BY_RESOURCE} For an internal topic, it needs both.",
+)
 _DESCRIBE_CLUSTER = Requirement({CLUSTER: Operation.DESCRIBE})
 _ALTER_CLUSTER = Requirement({CLUSTER: Operation.ALTER})
 _METRICS = _DESCRIBE_CLUSTER._replace(note="The metrics reveal the names of all topics and groups.")
@@ -76,9 +79,9 @@ REQUIRED: Mapping[str, Requirement] = {
     "CreateTopics": Requirement(
         {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The client needs only one of these two rights."
     ),
-    INTERNAL_CREATION: _ALTER_CLUSTER._replace(
-        note="To create an internal topic, such as `__consumer_offsets` or `__audit_log`, a client needs cluster ALTER "
-        "in addition to CREATE. Otherwise the whole request fails."
+    INTERNAL_CHANGE: _ALTER_CLUSTER._replace(
+        note="To create, extend or delete an internal topic, such as `__audit_log`, a client needs cluster ALTER in "
+        "addition to the right on the topic. Otherwise the whole request fails."
     ),
     "DeleteTopics": _DELETE,
     "DeleteRecords": _DELETE,

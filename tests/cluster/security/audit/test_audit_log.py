@@ -61,6 +61,22 @@ def test_a_flood_while_the_sink_fails_is_counted_and_displaces_no_change() -> No
     simulate(run())
 
 
+def test_events_go_to_the_fallback_while_the_sink_fails_and_at_the_end() -> None:
+    async def run() -> None:
+        topic, file = LinesInMemory(), LinesInMemory()
+        audit = AuditLog(1, SetClock(), topic, file)
+        for name, error in (("before", None), ("during", InternalTopicError("no leader")), ("after", None)):
+            topic.error = error
+            audit.record_event(denied(name))
+            await audit.flush_events()
+        audit.record_event(denied("last"))
+        await audit.flush_to_fallback()
+        assert [line["resource"] for line in topic.lines] == ["before", "after"]
+        assert [line["resource"] for line in file.lines] == ["during", "last"]
+
+    simulate(run())
+
+
 def test_repetitions_become_one_line_and_long_names_are_cut() -> None:
     async def run() -> None:
         sink = LinesInMemory()
