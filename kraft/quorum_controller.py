@@ -20,6 +20,7 @@ from ottla.errors import OttlaError
 from ottla.histogram import Durations
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata import records
+from ottla.kraft.metadata.brokers import is_older_copy
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.draft import ControllerResult
@@ -334,6 +335,8 @@ class QuorumController:
         old = self._pending.brokers.get(request.node_id) if self._pending is not None else None
         if old is None or old.incarnation == request.incarnation:
             return
+        if is_older_copy(old, request):
+            log.warning("a broker runs on an older copy of its data directory: it must catch up", broker=old.node_id)
         if not old.fenced and NIL_ID != old.directory_id == request.directory_id:
             await self._fence(old, "it was restarted")
         # No partition may rely on the previous process's data any longer.

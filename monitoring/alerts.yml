@@ -69,7 +69,7 @@ groups:
         expr: ottla_stray_logs > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has {{ $value }} logs of partitions that are not in the metadata: `ottla stray-logs list` shows them"
+          summary: "{{ $labels.instance }} has {{ $value }} stray logs with records that the topics lack: `ottla stray-logs list` shows them"
 
       - alert: OttlaDiskFillsUp
         expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1

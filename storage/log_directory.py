@@ -5,20 +5,21 @@
     .clean-shutdown               the last process closed every log; removed before anything is loaded
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
     <...>.<uuid>-<...>-delete/    a deleted log whose files are being removed
-    <...>.<uuid>-<...>-stray/     a log that the metadata no longer contain; it is kept (stray_logs.py)
+    <...>.<uuid>-<...>-stray/     a log that the metadata no longer contain, or truncated records (stray_logs.py)
 
 A log that can't be read stays unchanged and is listed in `failed`: nothing is deleted because it is unreadable.
 """
 
 import asyncio
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterable, Callable, Sequence
 from itertools import count
 from typing import NamedTuple
 
 import msgspec
 
 from ottla.errors import OttlaError
+from ottla.records.buffer import Buffer
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError
@@ -32,6 +33,7 @@ IDENTITY_FILE = "partition.meta"
 UNNAMED_FILE = f"{IDENTITY_FILE}.new"
 DELETED_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
+TRUNCATED_SUFFIX = f"-truncated{STRAY_SUFFIX}"
 META_VERSION = 1
 CLOSING_AT_ONCE = 8
 _NAME_MAX = 255
@@ -286,6 +288,32 @@ class LogDirectory:
         self.failed.pop(log.folder, None)
         return target
 
+    async def create_stray(self, identity: LogIdentity, start_offset: int, batches: AsyncIterable[Buffer]) -> str:
+        """Write a stray log durably and return its folder. Raises DiskFullError, LogOfflineError.
+
+        It is written under the name of a deleted log, so that the next start removes an incomplete copy.
+        """
+        key = LogKey(identity.topic_id, identity.partition)
+        folder = self._free_name(identity.folder, key, f"-copy{DELETED_SUFFIX}")
+        try:
+            log = PartitionLog.create(self.disk, folder, LogConfig(), start_offset)
+            try:
+                async for data in batches:
+                    log.append_as_follower(data)
+                await log.checkpoint()
+                await checkpoint.write(
+                    self.disk, f"{folder}/{IDENTITY_FILE}", msgspec.json.encode(identity), META_VERSION
+                )
+            except OSError as error:
+                raise log.fence("copy", error) from error
+            finally:
+                await log.close_log(clean=False)
+            target = self._free_name(identity.folder, key, TRUNCATED_SUFFIX)
+            return await self._rename(folder, target)
+        except BaseException:
+            self._remove_later(folder)
+            raise
+
     async def delete_stray(self, folder: str, identity: LogIdentity) -> None:
         """Delete a stray log permanently; its files are removed in the background. Raises LogOfflineError."""
         key = LogKey(identity.topic_id, identity.partition)
@@ -293,7 +321,9 @@ class LogDirectory:
 
     async def _renamed(self, folder: str, key: LogKey, suffix: str) -> str:
         """Rename a closed log's folder durably to a name that no log in use has. Raises LogOfflineError."""
-        target = self._free_name(folder, key, suffix)
+        return await self._rename(folder, self._free_name(folder, key, suffix))
+
+    async def _rename(self, folder: str, target: str) -> str:
         try:
             self.disk.rename(folder, target)
             await self.disk.sync_folder("")

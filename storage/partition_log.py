@@ -5,7 +5,7 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 `complete_flush` (called by GroupCommit) track how far it is on the disk.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from ottla.records.buffer import Buffer
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
@@ -111,6 +111,10 @@ class PartitionLog:
     def size_bytes(self) -> int:
         """The size of the records in bytes."""
         return sum(segment.size for segment in self._state.segments)
+
+    def unchanged(self) -> Callable[[], bool]:
+        """Return a function that tells whether the present records are still in the log."""
+        return self._state.unchanged()
 
     # Leader epochs and producers.
 

@@ -1,14 +1,19 @@
-"""Stray logs: partition logs that the metadata no longer contain although they were not deleted (`-stray` in Kafka).
+"""Stray logs: partition logs that the metadata no longer contain although they were not deleted (`-stray` in Kafka),
+and copies of records that a replica has truncated although they may have been acknowledged.
 
 They are closed and not written to. They stay until an operator deletes them.
 """
 
 import asyncio
+from collections.abc import AsyncIterator
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
+from ottla.records import stream
+from ottla.storage.disk import shortage
+from ottla.storage.errors import DiskFullError
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_directory import STRAY_SUFFIX, LogDirectory, LogIdentity, LogKey
+from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
 from ottla.storage.partition_log import PartitionLog
 
 READ_BYTES = 1 << 20
@@ -18,6 +23,13 @@ class NoStrayLogError(OttlaError):
     """This node has no stray log of that name."""
 
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+
+
+class LogChangedError(OttlaError):
+    """A log was truncated, compacted or closed during a copy. The copy can be tried again."""
+
+    code = ErrorCode.KAFKA_STORAGE_ERROR
+    retriable = True
 
 
 class StrayLog(NamedTuple):
@@ -31,6 +43,11 @@ class StrayLog(NamedTuple):
     size_bytes: int = 0
     error: str = ""
 
+    @property
+    def truncated(self) -> bool:
+        """Whether these are the records of a truncation, and not a whole log."""
+        return self.folder.endswith(TRUNCATED_SUFFIX)
+
 
 class StrayLogs:
     """The stray logs of one data directory."""
@@ -40,6 +57,13 @@ class StrayLogs:
         self._disk = directory.disk
         self._known: dict[str, StrayLog] | None = None
         self._looking = asyncio.Lock()
+        # A copy may take minutes, in which the stray logs can still be listed.
+        self._copying = asyncio.Lock()
+
+    @property
+    def known(self) -> list[StrayLog]:
+        """The stray logs that were read or made so far. Unlike `all`, this never reads the disk."""
+        return list((self._known or {}).values())
 
     async def all(self) -> list[StrayLog]:
         """Return all stray logs, by their folders."""
@@ -87,6 +111,49 @@ class StrayLogs:
             known[folder] = _described(folder, identity, log)
             return known[folder]
 
+    async def copy_tail(self, topic_id: str, partition: int, offset: int, reserve_bytes: int) -> StrayLog | None:
+        """Copy the batches that a truncation to `offset` would remove into a stray log, durably.
+
+        Returns None if there are none, or if an earlier call has copied them. Raises DiskFullError if less than
+        `reserve_bytes` would stay free, and the errors of reading and writing a log.
+        """
+        async with self._copying:
+            known = await self.all()
+            log = self._directory.get(topic_id, partition)
+            if log is None or max(offset, log.log_start_offset) >= log.log_end_offset:
+                return None
+            identity = self._directory.identities[LogKey(topic_id, partition)]
+            start, end = max(offset, log.log_start_offset), log.log_end_offset
+            epoch = log.epoch_at(end - 1)
+            for stray in known:
+                same_end = (stray.identity, stray.end_offset, stray.latest_epoch) == (identity, end, epoch)
+                if same_end and stray.start_offset <= start:
+                    return None
+            size_bytes = self._require_room(log, start, reserve_bytes)
+            folder = await self._directory.create_stray(identity, start, _batches(log, start, end))
+            stray = StrayLog(folder, identity, start, end, epoch, size_bytes)
+            async with self._looking:
+                (await self._all_logs())[folder] = stray
+            return stray
+
+    def _require_room(self, log: PartitionLog, offset: int, reserve_bytes: int) -> int:
+        """Return the size of the batches from `offset` on. Raises DiskFullError, LogDamagedError, LogOfflineError."""
+        try:
+            size_bytes = sum(
+                segment.size - segment.locate(max(offset, segment.base_offset))[1]
+                for segment in log.segments
+                if segment.end_offset > offset
+            )
+            missing_bytes = size_bytes + reserve_bytes - self._disk.free_bytes()
+        except OSError as error:
+            raise shortage(f"read {log.folder}", error) or log.fence("read", error) from error
+        if missing_bytes > 0:
+            raise DiskFullError(
+                f"{log.folder} must copy {size_bytes} bytes of records that its leader lacks to a stray log before it "
+                f"can follow: free {missing_bytes} more bytes on this disk"
+            )
+        return size_bytes
+
     async def delete(self, folder: str) -> StrayLog:
         """Delete a stray log permanently and return its description. Raises NoStrayLogError, LogOfflineError."""
         async with self._looking:
@@ -116,6 +183,17 @@ class StrayLogs:
         if found is None:
             raise NoStrayLogError(f"there is no stray log {folder!r} on this node; `ottla stray-logs list` lists them")
         return found
+
+
+async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIterator[memoryview]:
+    """Read a log in pieces, between which other tasks run."""
+    unchanged = log.unchanged()
+    while offset < end_offset and len(batches := log.read(offset, READ_BYTES, end_offset=end_offset)):
+        yield batches
+        offset = stream.end_offset(batches)
+        await asyncio.sleep(0)
+        if log.offline is not None or not unchanged():
+            raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
 
 
 def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:

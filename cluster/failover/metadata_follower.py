@@ -95,9 +95,10 @@ class MetadataFollower:
 
     async def follow_metadata(self) -> None:
         """Create and delete logs as the images require, until cancelled."""
+        unconfirmed = False
         while True:
             try:
-                again = self._missing or not self._saved
+                again = self._missing or not self._saved or unconfirmed
                 async with asyncio.timeout(RETRY_MISSING_S if again else None):
                     await self._wake.wait()
             except TimeoutError:
@@ -107,6 +108,9 @@ class MetadataFollower:
             await self._remove_leaving()
             # A log that is unreadable now may be readable at the next start and must not count as deleted then.
             unknown = self._metadata_lost and self._replicas.has_unreadable_logs
+            # The next start must know of the loss, too, while a leader may lack some of this node's records.
+            unconfirmed = self._metadata_lost and self._replicas.has_unconfirmed_records
+            unknown |= unconfirmed
             async with asyncio.TaskGroup() as tasks:
                 saved = tasks.create_task(self._replicas.save_applied(None if unknown else applied))
                 await self._make_missing(applied.offset, saved)
@@ -116,6 +120,12 @@ class MetadataFollower:
         old, self._image = self._image, image
         if old is EMPTY_IMAGE:
             self._leave_unassigned()
+        elif not image.continues(old.position):
+            self._metadata_lost = True
+            self._replicas.metadata_was_lost()
+        if image.term != old.term:
+            # Voters that are restored from a copy lack the terms since then, which the stored position must show.
+            self._wake.set()
         if old.configs is not image.configs or old is EMPTY_IMAGE:
             self._configure(old)
         changes = local_changes(old, image, self._node_id)
@@ -131,6 +141,8 @@ class MetadataFollower:
     def _leave_unassigned(self) -> None:
         applied = self._replicas.applied
         self._metadata_lost = applied is None or not self._image.continues(applied)
+        if self._metadata_lost:
+            self._replicas.metadata_was_lost()
         found = unassigned_logs(self._replicas.logs(), self._image, self._node_id, applied)
         for identity in found.removed:
             self._leave(identity, "it was deleted or reassigned while this node was down")
@@ -144,7 +156,6 @@ class MetadataFollower:
             self._leave(identity, "the topic was deleted")
         for identity in changes.removed:
             self._leave(identity, "assigned to other brokers")
-        self._metadata_lost |= bool(changes.stray)
         for identity in changes.stray:
             self._leave(identity, LOST_METADATA, stray=True)
         for replica in changes.updated:

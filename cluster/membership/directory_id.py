@@ -1,17 +1,42 @@
-"""The data directory's own id, generated with the folder.
+"""The data directory's own id, generated with the folder, and the number of starts on it.
 
-It distinguishes a broker that lost its disk from one that was only down.
+They distinguish a broker that lost its disk, or got an older copy of it, from one that was only down.
 """
 
 import random
+from typing import NamedTuple
 from uuid import UUID
 
 from ottla.storage import checkpoint
-from ottla.storage.disk import Disk
+from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import UnreadableFileError
 
 FILE = "directory.id"
+STARTS_FILE = "starts"
 VERSION = 1
+
+
+class DirectoryIdentity(NamedTuple):
+    """Identifies a data directory and its age. starts: includes the present start; 0 if it could not be stored."""
+
+    directory_id: UUID
+    starts: int
+
+
+async def count_start(disk: Disk) -> int:
+    """Count a start durably and return the number of starts, or 0 on a full disk, on which a node must still start.
+
+    Raises UnreadableFileError, OSError.
+    """
+    stored = checkpoint.read(disk, STARTS_FILE)
+    starts = 1 if stored is None else int.from_bytes(stored[1]) + 1
+    try:
+        await checkpoint.write(disk, STARTS_FILE, starts.to_bytes(8), VERSION)
+    except OSError as error:
+        if shortage(f"write {STARTS_FILE}", error) is None:
+            raise
+        return 0
+    return starts
 
 
 async def read_or_draw(disk: Disk, rng: random.Random) -> UUID:

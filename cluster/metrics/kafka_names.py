@@ -82,7 +82,7 @@ def _process(facts: NodeFacts) -> Iterator[Family]:
     yield _gauge("ottla_disk_free_bytes", "Free space on the data directory's disk.", facts.disk_free_bytes)
     yield _gauge("ottla_disk_size_bytes", "Size of the data directory's disk.", facts.disk_total_bytes)
     count, size_bytes = facts.stray_logs
-    yield _gauge("ottla_stray_logs", "Logs kept although the metadata does not name them.", count)
+    yield _gauge("ottla_stray_logs", "Logs set aside: unknown to the metadata, or truncated records.", count)
     yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
     yield histogram(
         "ottla_event_loop_delay_seconds",

@@ -6,7 +6,6 @@ simulator runs this same class (docs/ARCHITECTURE.md). `Lifecycle` starts and st
 
 import random
 from typing import NamedTuple
-from uuid import UUID
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock, SystemClock
 from ottla.cluster.counters import NodeCounters
@@ -111,7 +110,7 @@ class Broker:
         environment: BrokerEnvironment,
         advertised: dict[str, Endpoint],
         directory: LogDirectory,
-        data_directory_id: UUID,
+        identity: directory_id.DirectoryIdentity,
         store: RaftStore,
     ) -> None:
         """Create all parts. Use `open` instead."""
@@ -123,7 +122,7 @@ class Broker:
         self.metadata = MetadataCache()
         self.authorizer = self._make_authorizer()
         self.quotas = ClientQuotas(self.metadata, self.clock)
-        self.incarnation = Incarnation(config, advertised, directory, data_directory_id, self.metadata, environment.rng)
+        self.incarnation = Incarnation(config, advertised, directory, *identity, self.metadata, environment.rng)
         self._make_quorum(store)
         self._make_controller()
         self._make_membership(store, advertised[PEER].address)
@@ -142,6 +141,7 @@ class Broker:
         disk = environment.disk
         directory = await LogDirectory.open(disk, node_id=config.node_id)
         data_directory_id = await directory_id.read_or_draw(disk, environment.rng)
+        identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
         wall_ms = environment.wall_clock.shown_ms()
         await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
         for folder, error in directory.failed.items():
@@ -152,7 +152,7 @@ class Broker:
             )
         store = await RaftStore.open(disk, wall_ms=wall_ms, new_id=environment.rng.randbytes(FOLDER_ID_BYTES))
         store.require_hard_state()
-        return cls(config, environment, advertised, directory, data_directory_id, store)
+        return cls(config, environment, advertised, directory, identity, store)
 
     @property
     def image(self) -> MetadataImage:

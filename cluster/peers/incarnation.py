@@ -21,6 +21,7 @@ class Incarnation:
         advertised: Mapping[str, Endpoint],
         directory: LogDirectory,
         folder_id: UUID,
+        starts: int,
         metadata: Metadata,
         rng: random.Random,
     ) -> None:
@@ -30,6 +31,7 @@ class Incarnation:
         self._advertised = advertised
         self._directory = directory
         self._folder_id = folder_id
+        self._starts = starts
         self._metadata = metadata
         self._id = UUID(int=rng.getrandbits(128), version=4)
 
@@ -50,6 +52,7 @@ class Incarnation:
             },
             rack=self._config.broker_rack,
             directory_id=self._folder_id,
+            directory_starts=self._starts,
             clean_shutdown=self._directory.was_clean,
             min_metadata_level=records.MIN_METADATA_LEVEL,
             max_metadata_level=records.LATEST_METADATA_LEVEL,

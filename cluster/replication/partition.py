@@ -84,6 +84,10 @@ class Partition:
         self.on_offline: Callbacks[()] = Callbacks()
         self.on_damage: Callbacks[Partition, int, LogDamagedError] = Callbacks()
         self.offline: Exception | None = None
+        self.unclean_epoch = 0
+        """The leader may lack acknowledged records of earlier leader epochs."""
+        self.unconfirmed_end = 0
+        """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self._node_id = node_id
         self._guard = guard if guard is not None else DiskGuard(log.disk)
         self._waiters: deque[Waiter] = deque()
@@ -284,6 +288,7 @@ class Partition:
         role = self.role
         assert isinstance(role, FollowerState), "a leader never cuts its log"
         self.log.truncate_to(offset, known)
+        self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
         role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
 
     def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:

@@ -29,6 +29,7 @@ from ottla.cluster.replication.frames import (
 from ottla.cluster.replication.grants import Grants
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replication_quota import ReplicationQuota
+from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
@@ -88,6 +89,7 @@ class ReplicaFetcher:
         clock: Clock,
         rng: random.Random,
         quota: ReplicationQuota,
+        truncations: TruncationGuard,
     ) -> None:
         self._network = network
         self._peer = peer
@@ -96,6 +98,7 @@ class ReplicaFetcher:
         self._request_flush = commits.request_flush
         self._now_wall_ms = clock.wall_ms
         self._rng = rng
+        self._truncations = truncations
         self._following: dict[TopicIdPartition, _Following] = {}
         self._by_number: dict[int, _Following] = {}
         self._numbers = 0
@@ -323,6 +326,8 @@ class ReplicaFetcher:
         with self._reporting_errors(following):
             target = _common_end(partition, *diverged_at)
             known = await partition.log.facts_for_truncation(target)
+            if self._by_number.get(number) is following:
+                await self._truncations.before_truncation(partition, target)
             if self._by_number.get(number) is following:
                 self._truncate(partition, target, known)
                 self._subscribe_soon(partition.identity)

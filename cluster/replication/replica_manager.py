@@ -24,6 +24,7 @@ from ottla.cluster.replication.partition import FollowerState, Partition, TopicI
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
+from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
 from ottla.node_log import get_logger
@@ -65,6 +66,8 @@ class ReplicaManager:
         self.on_log_lost: Callbacks[()] = Callbacks()
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
+        self._truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
+        self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
         self._high_watermarks = high_watermarks.read(directory.disk)
         self.applied = applied_metadata.read(directory.disk)
@@ -204,6 +207,7 @@ class ReplicaManager:
             return
         partition.become_follower(registration.leader, registration.leader_epoch)
         self._unfollow(identity)
+        partition.unclean_epoch = registration.unclean_epoch
         peer = self._addresses.find(registration.leader) if registration.leader >= 0 else None
         if peer is not None:
             fetcher = self._fetcher(peer)
@@ -297,6 +301,19 @@ class ReplicaManager:
         """Return whether there are logs that `logs` omits."""
         return any(not folder.endswith(DELETED_SUFFIX) for folder in self._directory.failed)
 
+    def metadata_was_lost(self) -> None:
+        """Note that the ISRs may be outdated, so that a leader may lack any record that this node has now."""
+        self._unconfirmed = {opened: opened.log_end_offset for opened in self._directory.logs.values()}
+        for partition in self.partitions.values():
+            partition.unconfirmed_end = self._unconfirmed.pop(partition.log, 0)
+
+    @property
+    def has_unconfirmed_records(self) -> bool:
+        """Return whether records from before `metadata_was_lost` are neither committed again nor set aside."""
+        return any(opened in self._unconfirmed for opened in self._directory.logs.values()) or any(
+            partition.high_watermark < partition.unconfirmed_end for partition in self.partitions.values()
+        )
+
     async def save_applied(self, position: MetadataPosition | None) -> bool:
         """Store the position up to which the metadata is applied, or None for unknown.
 
@@ -380,6 +397,7 @@ class ReplicaManager:
         start = opened.log_start_offset
         known = self._high_watermarks.get((str(identity.topic_id), identity.partition), start)
         partition.role.high_watermark = max(start, min(known, opened.log_end_offset))
+        partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, identity))
         partition.on_damage.add(self._damaged.add_damage)
         self.partitions[identity] = partition
@@ -407,7 +425,14 @@ class ReplicaManager:
         fetcher = self._fetchers.get(peer)
         if fetcher is None:
             fetcher = ReplicaFetcher(
-                self._network, peer, self._incarnation, self, self._clock, self._rng, self._catching_up
+                self._network,
+                peer,
+                self._incarnation,
+                self,
+                self._clock,
+                self._rng,
+                self._catching_up,
+                self._truncations,
             )
             self._fetchers[peer] = fetcher
             if self._tasks is not None:

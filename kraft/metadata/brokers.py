@@ -89,6 +89,7 @@ def _record(request: RegisterBrokerRequest, broker_epoch: int) -> RegisterBroker
         directory_id=request.directory_id,
         min_metadata_level=request.min_metadata_level,
         max_metadata_level=request.max_metadata_level,
+        directory_starts=request.directory_starts,
     )
 
 
@@ -108,6 +109,7 @@ def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerR
     """Remove a broker from the ELRs for which it may have lost data.
 
     With another data directory, it is removed from all of them, and elections prefer any replica that has data.
+    With an older copy of its directory, it is removed from all of them, too.
     After a crash with the same folder, it is removed from those whose records were acknowledged from the page cache;
     fsynced records are still there (KIP-966, "unclean shutdown").
     """
@@ -118,10 +120,17 @@ def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerR
         draft.change_all(
             lambda partition: partition.waits and node_id in partition.replicas, WantedReplicas(emptied=this_broker)
         )
+    elif is_older_copy(old, request):
+        draft.change_all(lambda partition: node_id in partition.elr, WantedReplicas(lost=this_broker))
     elif not request.clean_shutdown:
         for topic_id, number, partition in draft.partitions():
             if node_id in partition.elr and not _fsyncs(draft, topic_id):
                 draft.change(topic_id, number, partition, WantedReplicas(lost=this_broker))
+
+
+def is_older_copy(old: BrokerRegistration, request: RegisterBrokerRequest) -> bool:
+    """Return whether a new incarnation runs on a copy of the directory that was made before the last one started."""
+    return old.directory_id == request.directory_id and 0 < request.directory_starts <= old.directory_starts
 
 
 def _fsyncs(draft: Draft, topic_id: UUID) -> bool:

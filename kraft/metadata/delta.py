@@ -267,6 +267,7 @@ class MetadataDelta:
             partition_epoch=record.partition_epoch,
             adding=record.adding,
             removing=record.removing,
+            unclean_epoch=record.unclean_epoch,
         )
 
     def _partition_change(self, record: r.PartitionChange) -> None:
@@ -388,4 +389,5 @@ def merged(old: PartitionRegistration, change: r.PartitionChange) -> PartitionRe
         partition_epoch=change.partition_epoch,
         adding=old.adding if change.adding is None else change.adding,
         removing=old.removing if change.removing is None else change.removing,
+        unclean_epoch=old.unclean_epoch if change.unclean_epoch is None else change.unclean_epoch,
     )

@@ -64,6 +64,7 @@ class BrokerRegistration(Struct, frozen=True, kw_only=True):
     directory_id: UUID = NIL_ID
     min_metadata_level: int = 1
     max_metadata_level: int = 1
+    directory_starts: int = 0
 
     @property
     def in_controlled_shutdown(self) -> bool:
@@ -88,6 +89,7 @@ class PartitionRegistration(Struct, frozen=True, kw_only=True):
     partition_epoch: int = 0
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
+    unclean_epoch: int = 0
 
     @property
     def preferred_leader(self) -> int:
@@ -256,6 +258,7 @@ def _broker_records(image: MetadataImage) -> Iterator[Record]:
             directory_id=broker.directory_id,
             min_metadata_level=broker.min_metadata_level,
             max_metadata_level=broker.max_metadata_level,
+            directory_starts=broker.directory_starts,
         )
 
 
@@ -275,6 +278,7 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
                 partition_epoch=partition.partition_epoch,
                 adding=partition.adding,
                 removing=partition.removing,
+                unclean_epoch=partition.unclean_epoch,
             )
 
 

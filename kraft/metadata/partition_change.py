@@ -106,6 +106,8 @@ def partition_change(
     dropped = any(replica not in replicas for replica in old.replicas)
     if elected.leader != old.leader or dropped:
         new["leader_epoch"] = old.leader_epoch + 1
+    if elected.unclean:
+        new["unclean_epoch"] = old.leader_epoch + 1
     return _record(topic_id, number, old, new, unclean=elected.unclean)
 
 

@@ -102,7 +102,8 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     """A new incarnation of a broker, or the same one with changed properties.
 
     broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data directory;
-    if it differs from before, the broker has lost the records that it had acknowledged.
+    if it differs from before, the broker has lost the records that it had acknowledged. directory_starts: how often a
+    node has started on that directory, 0 if unknown; if it has not grown, the directory is an older copy.
     """
 
     node_id: int
@@ -115,6 +116,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     directory_id: UUID = NIL_ID
     min_metadata_level: int = 1
     max_metadata_level: int = 1
+    directory_starts: int = 0
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):
@@ -154,7 +156,8 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
 
     elr: replicas outside the ISR that have everything below the high watermark (KIP-966). last_known_elr: the replicas
     to prefer in an unclean election, best first: those that once were in the ELR but may have lost some data; or, if
-    these have lost all of it, other replicas.
+    these have lost all of it, other replicas. unclean_epoch: the leader epoch of the last unclean election or recovery
+    of the quorum, 0 if there was none; the leader may lack acknowledged records of earlier epochs.
     """
 
     topic_id: UUID
@@ -168,6 +171,7 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
     partition_epoch: int = 0
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
+    unclean_epoch: int = 0
 
 
 class PartitionChange(_Record, frozen=True, tag="partition_change"):
@@ -188,6 +192,7 @@ class PartitionChange(_Record, frozen=True, tag="partition_change"):
     adding: tuple[int, ...] | None = None
     removing: tuple[int, ...] | None = None
     unclean: bool = False
+    unclean_epoch: int | None = None
 
 
 class Config(_Record, frozen=True, tag="config"):

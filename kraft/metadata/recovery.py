@@ -20,7 +20,8 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
     """Return records that fence the other brokers, so that the survivor leads the partitions that it was in sync with,
     and that increase epochs and ids.
 
-    A partition that it was not in sync with waits for another replica, or for an unclean election.
+    A partition that it was not in sync with waits for another replica, or for an unclean election. The
+    survivor's ISRs may be outdated, so every leader may lack acknowledged records, as after an unclean election.
     """
     draft = Draft(image, random.Random(0), {}, next_offset)
     draft.emit(ProducerIds(next_id=image.next_producer_id + PRODUCER_IDS))
@@ -36,6 +37,7 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
                 partition=number,
                 partition_epoch=partition.partition_epoch + 1,
                 leader_epoch=partition.leader_epoch + LEADER_EPOCHS,
+                unclean_epoch=partition.leader_epoch + LEADER_EPOCHS,
             )
         )
     return draft.records

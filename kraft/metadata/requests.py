@@ -21,7 +21,7 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
 
     cluster_id: that of its data directory, empty for a new folder. incarnation: random for each start of the process.
     directory_id: random for each data directory. clean_shutdown: whether the last process on this folder ended with
-    everything flushed.
+    everything flushed. directory_starts: how often a node has started on this folder, 0 if unknown.
     """
 
     node_id: int
@@ -33,6 +33,7 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     rack: str = ""
     directory_id: UUID = NIL_ID
     clean_shutdown: bool = True
+    directory_starts: int = 0
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):

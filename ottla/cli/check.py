@@ -31,8 +31,9 @@ def check(
     if json:
         common.print_json({"ok": not found.problems, **found._asdict()})
     elif not found.problems:
+        verdict = "healthy, but see the warning" if found.warnings else "healthy"
         echo(
-            f"healthy: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
+            f"{verdict}: nodes that serve: {found.nodes}, partitions in sync: {found.partitions}, a record written "
             f"and read back in {found.round_trip_s * 1000:.0f} ms"
         )
     else:

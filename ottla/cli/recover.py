@@ -16,6 +16,11 @@ from ottla.cli.terminal import echo
 if TYPE_CHECKING:
     from ottla.kraft.recovery import Survivor
 
+CHOICE = (
+    "Compare all remaining nodes with --look, and recover the one with the highest term, then the highest entry. A "
+    "node that stopped before the others lacks their newer records: these leave their topics and become stray logs."
+)
+
 
 def recover(
     config: Annotated[Path | None, typer.Option("--config", help="The node's file, as for `ottla server`.")] = None,
@@ -27,7 +32,8 @@ def recover(
     """Make this stopped node the only voter, when a majority of the voters is permanently lost.
 
     Run it with --look on every remaining node, and recover the one with the highest term and, within that term, the
-    highest entry. Start it, then the others: they join with an empty metadata log and keep their partitions.
+    highest entry: it ran longest. Start it, then the others: they join with an empty metadata log. Records that the
+    new leaders lack are truncated there and kept as stray logs.
 
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
@@ -53,6 +59,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
             if not found.entry:
                 common.fail(f"the metadata log in {folder} is empty: the cluster cannot be recovered from it")
             _print_metadata(settings.node_id, found, json=json)
+            echo(CHOICE, err=True)
             if look:
                 return
             if not yes:
@@ -97,8 +104,7 @@ def _print_metadata(node_id: int, found: "Survivor", *, json: bool) -> None:
 
 def _ask(node_id: int) -> None:
     echo(
-        "All later changes are lost, unless another remaining node has a longer log (use --look there): "
-        "topics, settings and the states of replicas. Stop all remaining voters first.",
+        "All later changes are lost: topics, settings and the states of replicas. Stop all remaining voters first.",
         err=True,
     )
     if not sys.stdin.isatty():

@@ -1,4 +1,4 @@
-"""`ottla stray-logs`: lists, restores and deletes records of partitions whose metadata was lost."""
+"""`ottla stray-logs`: lists, restores and deletes records that the nodes have set aside."""
 
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Any
@@ -12,9 +12,7 @@ from ottla.cli.topic_sizes import human
 if TYPE_CHECKING:
     from ottla.client.stray_logs import StrayLogCopy, StrayLogSurvey
 
-app = typer.Typer(
-    no_args_is_help=True, help="List, restore and delete logs of partitions that are missing from the metadata."
-)
+app = typer.Typer(no_args_is_help=True, help="List, restore and delete records that were set aside after a loss.")
 
 Topic = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic to which the logs belonged.")]
 TopicId = Annotated[str, typer.Option("--topic-id", help="The topic's id, if several topics had that name.")]
@@ -24,8 +22,8 @@ TopicId = Annotated[str, typer.Option("--topic-id", help="The topic's id, if sev
 def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
     """Show the stray logs of all nodes.
 
-    Stray logs exist when metadata was lost that a node had already applied: after `ottla quorum recover` on a node that
-    was behind, or after voters were restored from an older copy.
+    A node sets records aside after `ottla quorum recover`, an unclean election, or a restore from an older copy: a
+    whole log if the metadata lacks its partition, or the records that it had to truncate because the leader lacks them.
     """
     found = _survey(bootstrap)
     if json:
@@ -35,12 +33,13 @@ def list_(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.J
         echo("there are no stray logs", err=True)
         return
     common.print_table(
-        ["TOPIC", "PARTITION", "NODE", "RECORDS", "SIZE", "PROBLEM"],
+        ["TOPIC", "PARTITION", "NODE", "KIND", "RECORDS", "SIZE", "PROBLEM"],
         [
             [
                 each.log.topic,
                 each.log.partition,
                 each.node_id,
+                "truncated" if each.log.truncated else "whole",
                 each.log.log_end_offset - each.log.log_start_offset,
                 human(each.log.size_bytes),
                 each.log.error or None,
@@ -65,8 +64,8 @@ def restore(
     """Publish the records of a topic's stray logs again, to their original partitions.
 
     Creates the topic if it does not exist, with the cluster's default settings; create it first if it needs others.
-    Records keep their order, keys, headers and timestamps, and get new offsets. Of several copies the most complete one
-    is used. The stray logs remain until you delete them.
+    Records keep their order, keys, headers and timestamps, and get new offsets. A record that several nodes have is
+    published once. The stray logs remain until you delete them.
     """
     from ottla.client.stray_logs import restore_stray_logs
 
@@ -143,6 +142,8 @@ def _facts(copy: "StrayLogCopy") -> dict[str, Any]:
         "node_id": copy.node_id,
         "records": log.log_end_offset - log.log_start_offset,
         "size_bytes": log.size_bytes,
+        "truncated": log.truncated,
+        "start_offset": log.log_start_offset,
         "topic_id": log.topic_id,
         "folder": log.folder,
         "error": log.error,

@@ -91,14 +91,21 @@ class _Look:
 
 
 def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
-    if not copies:
-        return []
-    topics = sorted({each.log.topic for each in copies})
-    message = (
-        f"metadata was lost, and the nodes have {len(copies)} stray logs of {_name_list(topics)}: "
-        f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
-    )
-    return [message]
+    warnings = []
+    if whole := [copy.log.topic for copy in copies if not copy.log.truncated]:
+        topics = sorted(set(whole))
+        warnings.append(
+            f"metadata was lost, and the nodes have {len(whole)} stray logs of {_name_list(topics)}: "
+            f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
+        )
+    if truncated := [copy.log.topic for copy in copies if copy.log.truncated]:
+        topics = sorted(set(truncated), key=lambda name: (name.startswith("__"), name))
+        warnings.append(
+            f"records of {_name_list(topics)} that may have been acknowledged were truncated, and are in "
+            f"{len(truncated)} stray logs: `ottla stray-logs list` shows them, "
+            f"`ottla stray-logs restore {topics[0]} --append` publishes them again"
+        )
+    return warnings
 
 
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:

@@ -1,4 +1,4 @@
-"""Finds and restores stray logs: records of partitions whose metadata was lost."""
+"""Finds and restores stray logs: records of partitions whose metadata was lost, and truncated records."""
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable, Sequence
@@ -52,23 +52,25 @@ async def find_stray_logs(admin: Admin) -> StrayLogSurvey:
     return found
 
 
-def fullest_copies(copies: Iterable[StrayLogCopy]) -> dict[int, StrayLogCopy]:
-    """Return the most complete copy of each partition of a topic, as in a leader election: by leader epoch, then by end
-    offset.
+def copies_to_restore(copies: Iterable[StrayLogCopy]) -> dict[int, list[StrayLogCopy]]:
+    """Return the readable copies to restore for each partition of a topic, oldest first.
 
-    Raises ClientError for a partition without a readable copy.
+    Of whole logs this is the most complete one, as in a leader election: by leader epoch, then by end offset. Each
+    truncation may have removed other records, so all of their copies are needed. Raises ClientError for a partition
+    without a readable copy.
     """
-    best: dict[int, StrayLogCopy] = {}
-    for copy in copies:
-        known = best.get(copy.log.partition)
-        if known is None or _rank(copy) > _rank(known):
-            best[copy.log.partition] = copy
-    for number, copy in sorted(best.items()):
-        if copy.log.error:
+    ranked: dict[int, list[StrayLogCopy]] = {}
+    for copy in sorted(copies, key=lambda copy: (copy.log.partition, _rank(copy))):
+        ranked.setdefault(copy.log.partition, []).append(copy)
+    chosen = {}
+    for number, candidates in ranked.items():
+        if (best := candidates[-1]).log.error:
             raise ClientError(
-                f"no stray log of {copy.log.topic}-{number} can be read; node {copy.node_id} reports: {copy.log.error}"
+                f"no stray log of {best.log.topic}-{number} can be read; node {best.node_id} reports: {best.log.error}"
             )
-    return dict(sorted(best.items()))
+        whole = [copy for copy in candidates if not copy.log.truncated][-1:]
+        chosen[number] = [copy for copy in candidates if not copy.log.error and (copy.log.truncated or copy in whole)]
+    return chosen
 
 
 def _rank(copy: StrayLogCopy) -> tuple[bool, int, int, int]:
@@ -82,13 +84,13 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
     Records keep their keys, headers and timestamps, and get new offsets. A missing topic is created. A topic that has
     records is rejected, unless `append` is set. Raises ClientError, BrokerError, NoBrokerError.
     """
-    best = fullest_copies(copies)
+    chosen = copies_to_restore(copies)
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
-        await prepare_target(admin, target, max(best) + 1, append=append)
+        await prepare_target(admin, target, max(chosen) + 1, append=append)
         count = 0
         try:
-            for number, copy in best.items():
-                async for records in _pages(admin, copy):
+            for number, sources in chosen.items():
+                async for records in unique_records(admin, sources):
                     deliveries = [
                         await producer.send(
                             target,
@@ -134,15 +136,26 @@ async def prepare_target(admin: Admin, target: str, partitions: int, *, append: 
         raise ClientError(f"{target} already has records; use --append to add these, or --into with another topic")
 
 
-async def _pages(admin: Admin, copy: StrayLogCopy) -> AsyncIterator[list[Record]]:
-    offset = copy.log.log_start_offset
-    while True:
-        data = await admin.read_stray_log(copy.node_id, copy.log.folder, offset)
-        if not data:
-            return
-        records = []
-        for position, header in iter_headers(data):
-            if not header.attributes & CONTROL_BIT:
-                records += [each for each in decode_batch(data, position) if each.offset >= offset]
-            offset = header.next_offset
-        yield records
+async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncIterator[list[Record]]:
+    """Yield the records of one partition's copies in pages, each once: leader epoch and offset identify a record."""
+    seen: dict[int, list[range]] = {}
+    for copy in copies:
+        offset = copy.log.log_start_offset
+        by_epoch: dict[int, range] = {}
+        while data := await admin.read_stray_log(copy.node_id, copy.log.folder, offset):
+            records = []
+            for position, header in iter_headers(data):
+                epoch = header.partition_leader_epoch
+                if not header.attributes & CONTROL_BIT:
+                    records += [
+                        record
+                        for record in decode_batch(data, position)
+                        if record.offset >= offset
+                        and not any(record.offset in offsets for offsets in seen.get(epoch, ()))
+                    ]
+                start = by_epoch[epoch].start if epoch in by_epoch else max(offset, header.base_offset)
+                offset = header.next_offset
+                by_epoch[epoch] = range(start, offset)
+            yield records
+        for epoch, offsets in by_epoch.items():
+            seen.setdefault(epoch, []).append(offsets)

@@ -1781,8 +1781,8 @@ Global___ReplicaLog: _TypeAlias = ReplicaLog  # noqa: Y015
 
 @_typing.final
 class StrayLog(_message.Message):
-    """The log of a partition that is missing from the metadata although it was not deleted, because metadata was lost. It
-    uses disk space until it is deleted.
+    """The log of a partition that is missing from the metadata although it was not deleted, because metadata was lost; or
+    records that a replica has truncated although they may have been acknowledged. It uses disk space until it is deleted.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -1796,6 +1796,7 @@ class StrayLog(_message.Message):
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     LATEST_LEADER_EPOCH_FIELD_NUMBER: _builtins.int
     ERROR_FIELD_NUMBER: _builtins.int
+    TRUNCATED_FIELD_NUMBER: _builtins.int
     folder: _builtins.str
     """Its directory within the data directory; identifies the log."""
     topic: _builtins.str
@@ -1808,6 +1809,8 @@ class StrayLog(_message.Message):
     """Of several copies, the one with the highest epoch, and then the highest end offset, is the most complete."""
     error: _builtins.str
     """Why the log cannot be read; empty if it can."""
+    truncated: _builtins.bool
+    """The log has only the records that a replica has truncated. The partition still exists."""
     def __init__(
         self,
         *,
@@ -1820,10 +1823,11 @@ class StrayLog(_message.Message):
         log_end_offset: _builtins.int = ...,
         latest_leader_epoch: _builtins.int = ...,
         error: _builtins.str = ...,
+        truncated: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "folder", b"folder", "latest_leader_epoch", b"latest_leader_epoch", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "folder", b"folder", "latest_leader_epoch", b"latest_leader_epoch", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic", "topic_id", b"topic_id", "truncated", b"truncated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -133,8 +133,9 @@ def node_problems(node_id: int, status: NodeVitals, now_ms: int) -> Iterator[Pro
         advice = f"Its log names the disk error. `ottla topics reassign --move-off {node_id}` moves its replicas."
         yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
     if status.stray_logs:
-        text = f"{node} has {_count(status.stray_logs, 'log')} that the metadata does not list."
-        yield Problem("critical", text, "Metadata was lost. `ottla stray-logs list` shows the logs.", page)
+        text = f"{node} has {_count(status.stray_logs, 'stray log')}."
+        advice = "The topics lack these records, which may have been acknowledged. `ottla stray-logs list` shows them."
+        yield Problem("critical", text, advice, page)
     if status.disk_free_bytes < DISK_FREE_MIN * status.disk_total_bytes:
         text = f"{node} has {status.disk_free_bytes / status.disk_total_bytes:.0%} of its disk left."
         yield Problem("warning", text, "Enlarge the volume, or shorten the retention of large topics.", "/topics")

@@ -317,6 +317,7 @@ def _stray_log(found: StrayLog) -> pb.StrayLog:
         log_end_offset=found.end_offset,
         latest_leader_epoch=found.latest_epoch,
         error=found.error,
+        truncated=found.truncated,
     )
 
 

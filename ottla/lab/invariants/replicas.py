@@ -118,10 +118,17 @@ class ReplicaInvariants:
         """Check the batches that were committed since the last call. Raises AssertionError."""
         brokers = self.intact_brokers()
         for broker in brokers:
+            self._check_stray_logs(broker)
             for partition in broker.replicas.partitions.values():
                 if _is_online(partition):
                     self._check_replica(broker, partition)
                     self._check_leader(broker, partition, brokers)
+
+    def _check_stray_logs(self, broker: Broker) -> None:
+        """Check that ordinary failovers leave no stray log. Raises AssertionError."""
+        strays = broker.replicas.stray_logs.known
+        if strays and not self._ever_damaged and not broker.image.unclean_elections:
+            assert broker.driver.node.membership.recoveries, f"node {broker.node_id} has stray logs: {strays}"
 
     def _check_served(self, broker: Broker) -> None:
         """A role is served only while the newest image gives it to this node, in that epoch. Raises AssertionError."""

@@ -41,7 +41,11 @@ class Pair:
             SetClock(),
             random.Random(1),
             self.following,
+            self,  # type: ignore[arg-type]
         )
+
+    async def before_truncation(self, partition: Partition, offset: int) -> None:
+        """Keep nothing: tests/simulation/lost_metadata tests stray logs."""
 
     def request_flush(self, partition: Partition) -> None:
         flush(partition)

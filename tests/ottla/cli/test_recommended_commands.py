@@ -98,6 +98,7 @@ COMMANDS = {
     # Stray logs.
     "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
     "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),
+    "ottla stray-logs restore {} --append": Recommended("ottla stray-logs restore orders --append"),
     "ottla stray-logs delete {}": Recommended("ottla stray-logs delete orders", OPERATIONS),
     # Clusters on one machine.
     "ottla local init": Recommended("ottla local init"),

@@ -1,11 +1,12 @@
 """Clusters whose metadata is rolled back, and their nodes' logs of topics created since."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft import recovery
+from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.requests import (
     AlterPartitionReassignments,
     ControllerRequest,
@@ -15,6 +16,7 @@ from ottla.kraft.metadata.requests import (
     Reassignment,
 )
 from ottla.kraft.store import FOLDER, RaftStore
+from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
@@ -29,12 +31,11 @@ class LostMetadata:
     def __init__(self, cluster: SimCluster) -> None:
         self.cluster = cluster
 
-    async def make(self, topic: str, *replicas: int, records: int = 3) -> None:
+    async def make(self, topic: str, *replicas: int, records: int = 3, configs: dict[str, str] | None = None) -> None:
         """Create a topic with one partition, and write acknowledged records to it."""
-        wanted = NewTopic(name=topic, assignments=(replicas,))
+        wanted = NewTopic(name=topic, assignments=(replicas,), configs=configs or {})
         await self.ask(CreateTopics(topics=(wanted,)), lambda: self.knows(topic, replicas))
-        for number in range(records):
-            await self._send(topic, f"{topic}/{number}")
+        await self.send(topic, *(f"{topic}/{number}" for number in range(records)))
 
     async def delete(self, topic: str) -> None:
         """Delete a topic."""
@@ -71,10 +72,44 @@ class LostMetadata:
         found = [broker.image.partition(topic, 0) for broker in self.cluster.brokers()]
         return all(each is not None and each.replicas == replicas for each in found)
 
-    async def _send(self, topic: str, value: str) -> None:
+    def partition(self, topic: str) -> PartitionRegistration:
+        """The topic's partition in the newest metadata of any live node."""
+        image = max((broker.image for broker in self.cluster.brokers()), key=lambda image: image.offset)
+        return image.topics_by_name[topic].partitions[0]
+
+    def leader(self, topic: str) -> int:
+        """The leader of the topic's partition, or -1."""
+        return self.partition(topic).leader
+
+    async def in_sync(self, topic: str) -> None:
+        """Wait until all replicas are in the ISR."""
+        await until(lambda: len(self.partition(topic).isr) == len(self.partition(topic).replicas), LIMIT_S, "the ISR")
+
+    def values(self, node: SimNode, topic: str) -> list[str]:
+        """The values in a node's replica, committed or not."""
+        assert node.broker is not None
+        directory = node.broker.directory
+        (log,) = (directory.logs[key] for key, named in directory.identities.items() if named.topic_name == topic)
+        starts = [segment.base_offset for segment in log.segments if segment.size]
+        return _values(b"".join(log.read(start, 1 << 20, end_offset=log.log_end_offset) for start in starts))
+
+    def append(self, leader: SimNode, topic: str, value: str) -> None:
+        """Append a record on the leader, without waiting for its followers."""
+        assert leader.broker is not None
+        leader.broker.produce.append_records(ANYBODY, self._batches(topic, value), ACKS_ALL)
+
+    async def send(self, topic: str, *values: str) -> None:
+        """Write acknowledged records."""
+        for value in values:
+            await self._send(topic, value)
+
+    def _batches(self, topic: str, value: str) -> list[PartitionBatches]:
         builder = BatchBuilder()
         builder.append(self.cluster.wall_ms(), None, value.encode())
-        batches = [PartitionBatches(topic, 0, builder.build())]
+        return [PartitionBatches(topic, 0, builder.build())]
+
+    async def _send(self, topic: str, value: str) -> None:
+        batches = self._batches(topic, value)
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + LIMIT_S
         while True:
@@ -118,6 +153,30 @@ class LostMetadata:
         await self.join(node_id)
 
 
+def run_with_cluster(
+    work: Callable[[LostMetadata], Awaitable[None]], seed: int = 1, voters: tuple[int, ...] = (1, 2, 3)
+) -> None:
+    """Simulate a test on a new cluster of three nodes."""
+
+    async def running() -> None:
+        cluster = SimCluster(seed, 3)
+        for node in cluster.nodes:
+            node.voters = voters
+        cluster.start_all()
+        await until(lambda: all(map(serves, cluster.nodes)), LIMIT_S, "a cluster")
+        await until(
+            lambda: all(len(broker.driver.node.membership.voters) == len(voters) for broker in cluster.brokers()),
+            LIMIT_S,
+            "all voters",
+        )
+        await work(LostMetadata(cluster))
+        for node in cluster.nodes:
+            node.check_outcome()
+        await cluster.stop()
+
+    simulate(running())
+
+
 def serves(node: SimNode) -> bool:
     """Whether a node has its lease."""
     return node.broker is not None and node.broker.lease.unfenced.is_set()
@@ -129,8 +188,12 @@ async def stray(node: SimNode) -> dict[str, list[str]]:
     logs, found = node.broker.replicas.stray_logs, dict[str, list[str]]()
     for each in await logs.all():
         data = await logs.read(each.folder, 0)
-        found[each.identity.topic_name] = [(record.value or b"").decode() for record in decode_batches(data)]
+        found.setdefault(each.identity.topic_name, []).extend(_values(data))
     return found
+
+
+def _values(batches: bytes) -> list[str]:
+    return [(record.value or b"").decode() for record in decode_batches(batches)]
 
 
 def logs(node: SimNode) -> set[str]:

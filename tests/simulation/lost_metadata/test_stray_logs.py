@@ -2,31 +2,12 @@
 
 import asyncio
 import copy
-from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
-from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, logs, serves, stray
+from ottla.lab.sim_cluster import until
+from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, logs, run_with_cluster, serves, stray
 from tests.soak import histories
-
-Work = Callable[[LostMetadata], Awaitable[None]]
-
-
-def _run(work: Work, seed: int = 1, voters: tuple[int, ...] = (1, 2, 3)) -> None:
-    async def running() -> None:
-        cluster = SimCluster(seed, 3)
-        for node in cluster.nodes:
-            node.voters = voters
-        cluster.start_all()
-        await until(lambda: all(map(serves, cluster.nodes)), LIMIT_S, "a cluster")
-        await work(LostMetadata(cluster))
-        for node in cluster.nodes:
-            node.check_outcome()
-        await cluster.stop()
-
-    simulate(running())
 
 
 @pytest.mark.parametrize("seed", range(histories(12)))
@@ -52,7 +33,7 @@ def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: i
         assert await stray(cluster.nodes[0]) == {"late": ["late/0", "late/1", "late/2"]}
         assert logs(cluster.nodes[0]) == {"known", "late"}
 
-    _run(work, seed)
+    run_with_cluster(work, seed)
 
 
 @pytest.mark.parametrize("recovered", [False, True])
@@ -77,7 +58,7 @@ def test_logs_deleted_or_moved_while_a_node_was_down_are_removed(recovered: bool
         for node in cluster.nodes:
             assert await stray(node) == {}
 
-    _run(work)
+    run_with_cluster(work)
 
 
 def test_two_recoveries_of_one_log_are_told_apart() -> None:
@@ -103,7 +84,7 @@ def test_two_recoveries_of_one_log_are_told_apart() -> None:
             await until(lambda: logs(node) == {"known"}, LIMIT_S, "the stray logs")  # noqa: B023
             assert set(await stray(node)) == {f"between-{number}" for number in range(4)}
 
-    _run(work)
+    run_with_cluster(work)
 
 
 def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None:
@@ -128,4 +109,4 @@ def test_a_voter_that_was_restored_from_an_older_copy_costs_no_records() -> None
             await until(lambda: "late" not in logs(node), LIMIT_S, "the stray logs")  # noqa: B023
             assert await stray(node) == {"late": ["late/0", "late/1", "late/2"]}
 
-    _run(work, voters=(1,))
+    run_with_cluster(work, voters=(1,))
