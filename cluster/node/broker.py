@@ -17,6 +17,7 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.failover.disk_stalls import DiskStallDetector
 from ottla.cluster.failover.isr_channel import IsrChannel
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
+from ottla.cluster.failover.leaderless_watch import LeaderlessWatch
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
@@ -215,6 +216,9 @@ class Broker:
             environment.counters.commits,
         )
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
+        self.leaderless = LeaderlessWatch(
+            self.controller, self.metadata, self.rpc, self.directory, self.incarnation, config.static
+        )
 
     def _make_membership(self, store: RaftStore, address: str) -> None:
         """Create the parts that make this node a member of its quorum."""

@@ -35,6 +35,7 @@ class Lifecycle:
                         broker.driver.run_raft(),
                         broker.links.maintain_links(),
                         broker.controller.run_controller(),
+                        broker.leaderless.watch_leaderless(),
                         broker.directory.run_removals(),
                         broker.replicas.run_replication(),
                         broker.disk_stalls.watch_syncs(),

@@ -20,6 +20,7 @@ from ottla.kraft.metadata import (
     reassignments,
     scram_changes,
     topics,
+    unclean_recovery,
 )
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.config_engine import INT64_MAX
@@ -42,6 +43,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.AlterPartition: isr_changes.alter_partition,
     q.ElectLeaders: elections.elect_leaders,
     q.RebalanceLeaders: elections.rebalance_leaders,
+    q.RecoverPartitions: unclean_recovery.recover_partitions,
     q.MoveLeadersOff: elections.spare_brokers,
     q.AlterPartitionReassignments: reassignments.alter_reassignments,
     q.AllocateProducerIds: cluster_state.allocate_producer_ids,

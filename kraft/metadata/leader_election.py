@@ -1,8 +1,8 @@
 """Chooses the leader of a partition among its replicas. Pure.
 
 The leader comes from the ISR; if none of its members is alive, from the eligible leader replicas (KIP-966), which
-have everything below the high watermark; and only if the operator allows it, from any live replica. Such unclean
-elections are counted (KAFKA-4623).
+have everything below the high watermark; and only if the operator allows it or in an unclean recovery, from any live
+replica. Such unclean elections are counted (KAFKA-4623).
 """
 
 from collections.abc import Container
@@ -45,11 +45,12 @@ def elect(
     election: Election,
     unclean_allowed: bool,
     spared: Container[int] = (),
+    most_complete: int | None = None,
 ) -> Elected:
     """Choose a leader among `replicas`, in their order of preference.
 
     isr, elr: the wanted ones, without dead brokers. spared: replicas that become leader only if no other in-sync
-    replica can.
+    replica can. most_complete: the choice of an unclean election, if the logs were compared.
     """
     alive = [replica for replica in replicas if replica in eligible]
     in_sync = [replica for replica in alive if replica in isr]
@@ -60,7 +61,7 @@ def elect(
     if candidate is not None:
         return Elected(candidate, (candidate,), tuple(other for other in elr if other != candidate))
     if alive and (unclean_allowed or election is Election.UNCLEAN):
-        best = _most_complete(old, alive)
+        best = _most_complete(old, alive) if most_complete is None else most_complete
         return Elected(best, (best,), (), unclean=True)
     return Elected(NO_LEADER, isr, elr)
 

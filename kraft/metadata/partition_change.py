@@ -40,7 +40,8 @@ class WantedReplicas(Struct, frozen=True, kw_only=True):
     """The wanted change; None keeps a field as it is.
 
     lost: replicas whose disk lost some acknowledged records. emptied: replicas that lost all of them. spared:
-    replicas that become leader only if no other in-sync replica can.
+    replicas that become leader only if no other in-sync replica can. most_complete: the replica to choose in an
+    unclean election, if the logs were compared.
     """
 
     isr: tuple[int, ...] | None = None
@@ -51,6 +52,7 @@ class WantedReplicas(Struct, frozen=True, kw_only=True):
     emptied: frozenset[int] = NOBODY
     spared: frozenset[int] = NOBODY
     election: Election = Election.ONLINE
+    most_complete: int | None = None
 
     @property
     def untrusted(self) -> frozenset[int]:
@@ -88,6 +90,7 @@ def partition_change(
         eligible=facts.eligible,
         election=wanted.election,
         spared=wanted.spared,
+        most_complete=wanted.most_complete,
         unclean_allowed=facts.unclean_allowed,
     )
     enough = len(elected.isr) >= effective_min_isr(facts.min_isr, len(replicas))

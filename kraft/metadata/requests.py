@@ -3,6 +3,7 @@ layer (`InternalRequest`, never accepted from the network).
 """
 
 from collections.abc import Mapping
+from typing import NamedTuple
 from uuid import UUID
 
 from msgspec import Struct
@@ -267,6 +268,32 @@ class MoveLeadersOff(_Request, frozen=True, tag="spare"):
     brokers: tuple[int, ...]
 
 
+class LogEnd(NamedTuple):
+    """The end of a replica's log; the greater one is more complete. epoch: the leader epoch of its last record."""
+
+    epoch: int
+    offset: int
+
+
+class ComparedLogs(Struct, frozen=True):
+    """The logs of a partition without a leader, by node id, as they were in that partition epoch."""
+
+    topic_id: UUID
+    partition: int
+    partition_epoch: int
+    logs: Mapping[int, LogEnd]
+
+
+class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):
+    """Elects the replicas with the most complete logs (KIP-966). Reply: LeadersElected, without skipped partitions.
+
+    broker_epochs: the incarnations that have reported their logs, by node id.
+    """
+
+    broker_epochs: Mapping[int, int]
+    partitions: tuple[ComparedLogs, ...]
+
+
 class Bootstrap(_Request, frozen=True, tag="bootstrap"):
     """Gives a new cluster its id and level. Reply: Done, also if the cluster had them already.
 
@@ -295,5 +322,5 @@ ControllerRequest = (
     | UpdateMetadataLevel
     | ReadIndex
 )
-InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | MoveLeadersOff | Bootstrap
+InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | MoveLeadersOff | RecoverPartitions | Bootstrap
 Request = ControllerRequest | InternalRequest

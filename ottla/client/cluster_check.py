@@ -3,7 +3,7 @@
 import asyncio
 import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
@@ -123,16 +123,25 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     if wrong:
         problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")
     partitions = [(f"{topic.name}-{each.partition}", each) for topic in topics for each in topic.partitions]
-    headless = [name for name, each in partitions if each.leader_id < 0]
+    down = {broker.node_id for broker in cluster.brokers if broker.fenced}
+    leaderless: dict[str, list[str]] = {}
+    for name, partition in partitions:
+        if partition.leader_id < 0:
+            leaderless.setdefault(_remedy(partition, down), []).append(name)
     behind = [name for name, each in partitions if len(each.isr) < len(each.replicas)]
-    if headless:
-        problems.append(
-            f"there is no leader for {_name_list(headless)} "
-            "(`ottla topics describe --unavailable` names the node to start)"
-        )
+    problems += [f"there is no leader for {_name_list(names)} ({remedy})" for remedy, names in leaderless.items()]
     if behind:
         problems.append(f"a replica is missing in {_name_list(behind)}")
     return problems
+
+
+def _remedy(partition: pb.Partition, down: Container[int]) -> str:
+    """Say what a partition without a leader waits for."""
+    if complete := [*partition.isr, *partition.elr]:
+        return f"waiting for node {' or '.join(map(str, complete))}, which has all records"
+    if absent := [str(replica) for replica in partition.replicas if replica in down]:
+        return f"every replica may lack records: waiting for node {' and '.join(absent)}, which may have the most"
+    return "every replica may lack records: it needs an unclean election or recovery"
 
 
 def _name_list(names: Sequence[str]) -> str:

@@ -138,9 +138,8 @@ def test_without_fsync_acknowledged_records_are_lost(tmp_path: Path) -> None:
                     acknowledged = max([(await each).offset for each in sent])
                     power.cut(1)
                 await power.back(1)
-                # No leader is elected automatically, because the controller knows that this replica may have lost data.
-                await admin.elect_leaders([("cached", 0)], unclean=True)
                 assert await leader(admin, "cached") == 1
+                assert (await admin.describe_cluster()).unclean_leader_elections == 1
                 found = await admin.offsets({("cached", 0): OffsetSpec.LATEST})
                 assert found["cached", 0].offset <= acknowledged
 

@@ -3,6 +3,7 @@
 A batch that was ever below the high watermark of a replica is committed. So every replica that has this offset below
 its high watermark has the same batch (I1, I3, I6). Every replica that the controller may elect, in the ISR or the ELR,
 has all committed batches on its disk. A wrong ISR lasts only milliseconds, so it is checked more often than the logs.
+With flush.policy=os a crash may lose committed batches, so these rules do not apply to such partitions.
 """
 
 import asyncio
@@ -57,7 +58,7 @@ class ReplicaInvariants:
             if broker.image.offset > self._image.offset:
                 self._image = broker.image
             for identity, partition in broker.replicas.partitions.items():
-                if _is_online(partition):
+                if _is_checked(partition):
                     replicas[identity, broker.node_id] = partition
                     self._note_committed(partition)
         for topic, number, found in self._image.partitions():
@@ -75,7 +76,7 @@ class ReplicaInvariants:
             if each.image.offset > self._image.offset:
                 self._image = each.image
             replica = each.replicas.partitions.get(identity)
-            if replica is not None and _is_online(replica):
+            if replica is not None and _is_checked(replica):
                 replicas[each.node_id] = replica
         found = self._image.partition(*identity)
         if replicas.get(broker.node_id) is partition and found is not None:
@@ -120,7 +121,7 @@ class ReplicaInvariants:
         for broker in brokers:
             self._check_stray_logs(broker)
             for partition in broker.replicas.partitions.values():
-                if _is_online(partition):
+                if _is_checked(partition):
                     self._check_replica(broker, partition)
                     self._check_leader(broker, partition, brokers)
 
@@ -208,5 +209,5 @@ def _check_checksums(where: str, batches: memoryview) -> None:
         raise AssertionError(f"{where}: its log returns damaged bytes (S3): {error}") from error
 
 
-def _is_online(replica: Partition) -> bool:
-    return replica.offline is None and replica.log.offline is None
+def _is_checked(replica: Partition) -> bool:
+    return replica.offline is None and replica.log.offline is None and replica.log.config.flush == "sync"

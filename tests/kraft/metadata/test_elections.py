@@ -1,16 +1,21 @@
 """Elections on request (I5: unclean elections need permission and are counted)."""
 
+import pytest
+
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import replies
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.records import CLUSTER
 from ottla.kraft.metadata.requests import (
     AlterPartition,
+    ComparedLogs,
     ElectLeaders,
     IsrMember,
     IsrProposal,
+    LogEnd,
     MoveLeadersOff,
     RebalanceLeaders,
+    RecoverPartitions,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
 
@@ -179,3 +184,29 @@ def test_the_clusters_rebalance_interval_overrides_a_nodes_file() -> None:
     assert lab.controller.rebalance_interval_s(lab.image) == 7
     lab.configure(CLUSTER, {key: "60"})
     assert lab.controller.rebalance_interval_s(lab.image) == 60
+
+
+@pytest.mark.parametrize("since", ["nothing", "restart", "election"])
+def test_an_unclean_recovery_uses_only_logs_that_cannot_have_changed(since: str) -> None:
+    lab = Lab(2)
+    lab.create("t", (1, 2), configs={"flush.policy": "os"})
+    for node_id in (1, 2):
+        lab.fence(node_id)
+    for node_id in (1, 2):
+        lab.register(node_id, clean_shutdown=False)
+        lab.heartbeat(node_id)
+    logs = {1: LogEnd(epoch=3, offset=10), 2: LogEnd(epoch=2, offset=50)}
+    request = RecoverPartitions(
+        broker_epochs={node_id: broker.broker_epoch for node_id, broker in lab.image.brokers.items()},
+        partitions=(ComparedLogs(lab.image.topics_by_name["t"].topic_id, 0, lab.partition("t").partition_epoch, logs),),
+    )
+    if since == "restart":
+        lab.fence(1)
+        lab.register(1, clean_shutdown=False)
+        lab.heartbeat(1)
+    elif since == "election":
+        lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
+    elected = lab.ask(request, replies.LeadersElected).partitions
+    assert (len(elected), lab.partition("t").leader) == {"nothing": (1, 1), "restart": (0, -1), "election": (0, 2)}[
+        since
+    ]

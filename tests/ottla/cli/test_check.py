@@ -48,8 +48,10 @@ def test_all_problems_are_listed_by_severity() -> None:
     brokers = [pb.Broker(node_id=1, clock_off_ms=-90_000), pb.Broker(node_id=2, fenced=True, disk_full=True)]
     partitions = [
         pb.Partition(partition=0, leader_id=1, replicas=[1, 2], isr=[1]),
-        pb.Partition(partition=1, leader_id=-1, replicas=[2], isr=[2]),
+        pb.Partition(partition=1, leader_id=-1, replicas=[2], elr=[2]),
         pb.Partition(partition=2, leader_id=1, replicas=[1], isr=[1]),
+        pb.Partition(partition=3, leader_id=-1, replicas=[1, 2]),
+        pb.Partition(partition=4, leader_id=-1, replicas=[1]),
     ]
     topic = pb.Topic(name="t", partitions=partitions)
     whole = pb.DescribeClusterResponse(controller_id=1, brokers=[pb.Broker(node_id=1)])
@@ -59,8 +61,10 @@ def test_all_problems_are_listed_by_severity() -> None:
         "node 2 does not serve",
         "the disk of node 2 is full",
         "the clock of node 1 differs from the others'",
-        "there is no leader for t-1 (`ottla topics describe --unavailable` names the node to start)",
-        "a replica is missing in t-0",
+        "there is no leader for t-1 (waiting for node 2, which has all records)",
+        "there is no leader for t-3 (every replica may lack records: waiting for node 2, which may have the most)",
+        "there is no leader for t-4 (every replica may lack records: it needs an unclean election or recovery)",
+        "a replica is missing in t-0, t-1, t-3 and 1 more",
     ]
 
 
