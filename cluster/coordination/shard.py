@@ -129,6 +129,11 @@ class CoordinatorShard(Generic[MachineT]):
         # Wake up the tasks that wait for the load.
         self.partition.on_commit.run()
 
+    @property
+    def is_loaded(self) -> bool:
+        """Whether the shard has read its log."""
+        return self._loaded
+
     def require_loaded(self) -> MachineT:
         """Return the state machine for reading. Raises NotCoordinatorError, CoordinatorLoadInProgressError."""
         if self.closed.is_set() or self.partition.leader_epoch != self.leader_epoch:

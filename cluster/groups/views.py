@@ -105,6 +105,15 @@ def listed(coordinator: Coordinator) -> list[GroupView]:
     return [described(coordinator, group_id)._replace(members=()) for group_id in coordinator.group_ids()]
 
 
+def topics_subscribed(coordinator: Coordinator, group_id: str) -> frozenset[str]:
+    """Return the topics to which a group's members have subscribed, as far as they are known."""
+    consumer = coordinator.groups.consumer.groups.get(group_id)
+    if consumer is not None:
+        return consumer.committed.subscribed_topics()
+    classic = coordinator.groups.classic.get(group_id)
+    return frozenset(classic.subscribed or () if classic is not None and classic.members else ())
+
+
 def members_count(coordinator: Coordinator, group_id: str) -> int:
     """Return the number of members of a group with either protocol."""
     consumer = coordinator.groups.consumer.groups.get(group_id)

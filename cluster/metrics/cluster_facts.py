@@ -4,7 +4,7 @@ Metadata comes from the node's own image, offsets and groups from the nodes that
 """
 
 import asyncio
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.clock import Clock
@@ -147,3 +147,13 @@ async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[
 def _lag(position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> int:
     found = offsets.get((position.topic, position.partition))
     return -1 if found is None else max(found.high_watermark - position.offset, 0)
+
+
+def total_lag(lags: Iterable[int | None]) -> int | None:
+    """Return the sum of the known lags. None and negative values are unknown.
+
+    Returns None instead of a 0 that would claim that a group has caught up although a lag is unknown, or none is given.
+    """
+    lags = list(lags)
+    known = [lag for lag in lags if lag is not None and lag >= 0]
+    return sum(known) if any(known) or 0 < len(known) == len(lags) else None

@@ -7,7 +7,7 @@ of the record that a group reads next.
 from collections.abc import Callable, Iterator, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets, total_lag
 from ottla.cluster.metrics.exposition import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, one
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 
@@ -87,14 +87,17 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
 
 async def _sums(groups: Sequence[CoordinatedGroup]) -> list[Family]:
     offsets: dict[tuple[str, str], int] = {}
-    lags: dict[tuple[str, str], int] = {}
-    slowest: dict[str, float] = {}
+    by_topic: dict[tuple[str, str], list[int]] = {}
+    ages: dict[str, list[float]] = {}
     places = ((group, each) for group in groups for each in group.lags)
     async for group, each in in_slices(places):
         key = (group.group_id, each.topic)
         offsets[key] = offsets.get(key, 0) + each.offset
-        lags[key] = lags.get(key, 0) + max(each.lag, 0)
-        slowest[group.group_id] = max(slowest.get(group.group_id, 0.0), each.lag_s)
+        by_topic.setdefault(key, []).append(each.lag)
+        ages.setdefault(group.group_id, []).append(each.lag_s)
+    # A series is absent instead of 0 while a lag is unknown.
+    lags = {key: lag async for key, parts in in_slices(by_topic.items()) if (lag := total_lag(parts)) is not None}
+    slowest = {group: max(parts) for group, parts in ages.items() if max(parts) > 0 or min(parts) >= 0}
     return [
         Family(
             f"kafka_consumergroup_{name}_sum",

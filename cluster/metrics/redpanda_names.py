@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from importlib.metadata import version
 
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup
+from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, total_lag
 from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, escaped, labels, one
 from ottla.cluster.metrics.histograms import histogram
 from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
@@ -98,6 +98,8 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         async for group, each in in_slices(places)
     ]
     sizes = [(labels(redpanda_group=each.group_id), each) for each in groups]
+    lags = [(where, [lag.lag for lag in group.lags]) for where, group in sizes]
+    known = [(where, total, max(parts)) for where, parts in lags if (total := total_lag(parts)) is not None]
     prefix = "redpanda_kafka_consumer_group"
     return [
         Family(f"{prefix}_committed_offset", MetricKind.GAUGE, "The committed offset of a group.", offsets),
@@ -117,13 +119,13 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
             f"{prefix}_lag_sum",
             MetricKind.ANY,
             "Records that a group has not read yet.",
-            [Sample(where, sum(max(lag.lag, 0) for lag in each.lags)) for where, each in sizes],
+            [Sample(where, total) for where, total, _ in known],
         ),
         Family(
             f"{prefix}_lag_max",
             MetricKind.GAUGE,
             "The largest lag of a group in a single partition.",
-            [Sample(where, max((max(lag.lag, 0) for lag in each.lags), default=0)) for where, each in sizes],
+            [Sample(where, largest) for where, _, largest in known],
         ),
     ]
 

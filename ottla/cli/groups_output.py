@@ -35,8 +35,7 @@ def _state(facts: GroupFacts) -> None:
                 facts.state,
                 *((facts.epoch, facts.assignment_epoch) if facts.is_consumer else ()),
                 len(facts.members),
-                # Without committed offsets the lag is unknown.
-                facts.lag if not facts.partitions or any(each.lag is not None for each in facts.partitions) else None,
+                facts.known_lag,
                 facts.retries.waiting,
             )
         ],
@@ -132,7 +131,7 @@ def as_json(facts: GroupFacts, why: list[str]) -> dict[str, Any]:
         "epoch": _known(facts.epoch),
         "assignment_epoch": _known(facts.assignment_epoch),
         "coordinator": facts.coordinator,
-        "lag": facts.lag,
+        "lag": facts.known_lag,
         "retries": facts.retries.waiting,
         "next_retry_ms": facts.retries.due_ms or None,
         "outage": facts.retries.is_outage,

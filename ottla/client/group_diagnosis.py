@@ -49,6 +49,8 @@ def _no_members(now: GroupFacts) -> Iterable[str]:
             f"The group has no members{since}, and its lag is {_records(now.lag)}. Start a consumer with "
             f"group id {now.group_id}."
         )
+    elif now.known_lag is None:
+        yield f"The group has no members{since}, and its lag is unknown."
     else:
         yield f"The group has no members{since}, and no lag."
 

@@ -80,3 +80,11 @@ class GroupFacts(NamedTuple):
     def lag(self) -> int:
         """Return the total lag of all partitions where it is known."""
         return sum(each.lag or 0 for each in self.partitions)
+
+    @property
+    def known_lag(self) -> int | None:
+        """Return `lag`, or None instead of 0 if the group has no offsets or may be behind in some partition."""
+        is_known = any(each.lag is not None for each in self.partitions) and all(
+            each.lag is not None or not each.exists or 0 <= each.start == each.end for each in self.partitions
+        )
+        return self.lag if self.lag or is_known else None

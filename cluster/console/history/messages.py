@@ -53,7 +53,7 @@ class PositionState(Struct, frozen=True, array_like=True, gc=False):
 
 
 class GroupState(Struct, frozen=True, array_like=True):
-    """A group as its coordinator sees it."""
+    """A group as its coordinator sees it. subscribed: the existing topics that its members read."""
 
     group: str
     state: str
@@ -61,6 +61,7 @@ class GroupState(Struct, frozen=True, array_like=True):
     positions: list[PositionState]
     retries: int = 0
     is_outage: bool = False
+    subscribed: list[str] = []
 
 
 class FollowerLag(Struct):
@@ -100,7 +101,9 @@ class NodeVitals(Struct, frozen=True, kw_only=True):
 
 
 class NodeState(Struct, frozen=True):
-    """One node's part of the cluster. step_s: of its history of topics and groups. groups_left_out: for their size."""
+    """One node's part of the cluster. step_s: of its history of topics and groups. groups_left_out: for their size.
+    group_partitions: the number of partitions of `__consumer_offsets` whose groups it has loaded.
+    """
 
     status: NodeVitals
     step_s: int = 5
@@ -109,6 +112,7 @@ class NodeState(Struct, frozen=True):
     groups: list[GroupState] = []
     groups_left_out: int = 0
     followers: list[FollowerLag] = []
+    group_partitions: int = 0
 
 
 class ClientConnections(Struct):

@@ -27,7 +27,7 @@ from ottla.cluster.console.history.sampler import (
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.views import described, members_count
+from ottla.cluster.groups.views import described, members_count, topics_subscribed
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
 from ottla.cluster.metrics.reports import POSITIONS_MAX
 from ottla.cluster.replication.partition import Partition
@@ -62,6 +62,7 @@ class StateReporter:
             lost_logs += each.offline is not None
         dead_letters = await self._count_dead_letters(by_topic)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
+        loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
         groups, left_out = await self._groups(before_s)
         followers: dict[int, FollowerLag] = {}
         topics, logs_bytes = {}, 0
@@ -73,7 +74,7 @@ class StateReporter:
             topics[topic] = TopicState(replicas, self._rates(topic), dead_letters.get(topic))
             logs_bytes += sum(each.size_bytes for each in replicas.values())
         status, step_s = await self._status(logs_bytes, lost_logs), self._sampler.store.coarsest_step_s
-        return NodeState(status, step_s, before_s, topics, groups, left_out, list(followers.values()))
+        return NodeState(status, step_s, before_s, topics, groups, left_out, list(followers.values()), loaded)
 
     def _replica(self, partition: Partition, before: list[float], followers: dict[int, FollowerLag]) -> ReplicaState:
         log, role, behind = partition.log, partition.role, {}
@@ -119,7 +120,7 @@ class StateReporter:
                 left_out += 1
                 continue
             groups.append(await self._group(coordinator, group, before_s))
-            positions += 1 + len(group) // 100 + len(groups[-1].positions)
+            positions += 1 + len(group) // 100 + len(groups[-1].positions) + len(groups[-1].subscribed)
         return groups, left_out
 
     async def _group(self, coordinator: Coordinator, group: str, before_s: int) -> GroupState:
@@ -134,7 +135,8 @@ class StateReporter:
                 summaries.append(retry_summary.read(at.metadata))
         retries, state = retry_summary.total(summaries), described(coordinator, group).state
         members = members_count(coordinator, group)
-        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage)
+        subscribed = sorted(topics_subscribed(coordinator, group) & self._node.metadata.image.topics_by_name.keys())
+        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
 
     async def _status(self, logs_bytes: int, lost_logs: int) -> NodeVitals:
         node = self._node

@@ -6,7 +6,7 @@ import { request } from "./ui/api.js";
 import { Ago, Badge, Choice, Empty, Failure, Notice, Page, ToneIcon } from "./ui/components.js";
 import { ActionButton, toast, Toasts } from "./ui/dialog.js";
 import { sentence, zone } from "./ui/format.js";
-import { connection, useLive } from "./ui/live.js";
+import { connection, useCurrentHealth, useLive } from "./ui/live.js";
 import { currentUrl, navigate } from "./ui/location.js";
 import { html, render, useEffect, useState, useStore } from "./ui/preact.js";
 import { chooseZone, isDark, toggleTheme } from "./ui/preferences.js";
@@ -37,7 +37,8 @@ function Navigation({ sections }) {
 
 function Header({ sections }) {
   const { principal, can_log_out, read_only } = useSession();
-  const health = useLive("/health").data;
+  const { data, error } = useLive("/health");
+  const health = useCurrentHealth(data, error);
   const dark = useStore(isDark);
   const logOut = () => request("DELETE", "/session").then(() => location.reload());
   return html`<header class="topbar">

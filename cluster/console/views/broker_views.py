@@ -96,7 +96,6 @@ def node_condition(state: SurveyedCluster, node_id: int) -> NodeCondition:
     broker = state.image.brokers[node_id]
     if broker.fenced:
         return "fenced" if node_id in state.nodes else "unreachable"
-    if not any(each.status.lease_left_ms for each in state.nodes.values()):
-        # Without a controller the metadata does not show which nodes are down.
+    if not state.has_controller:
         return "fenced" if node_id in state.nodes else "unreachable"
     return "stopping" if broker.in_controlled_shutdown else "serving"

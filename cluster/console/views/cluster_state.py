@@ -6,6 +6,7 @@ from typing import NamedTuple
 from ottla.cluster.console.history.messages import GroupState, NodeState, ReplicaState, TopicState
 from ottla.cluster.metrics.reports import CommittedPosition
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
 
 class SurveyedCluster(NamedTuple):
@@ -25,6 +26,19 @@ class SurveyedCluster(NamedTuple):
     def missing_nodes(self) -> list[int]:
         """The registered nodes that have not answered."""
         return sorted(self.image.brokers.keys() - self.nodes.keys())
+
+    @property
+    def has_controller(self) -> bool:
+        """Whether any node holds a lease. Otherwise the metadata does not show which nodes are down."""
+        return any(node.status.lease_left_ms for node in self.nodes.values())
+
+    @property
+    def has_all_groups(self) -> bool:
+        """Whether all coordinators have reported all their groups."""
+        topic = self.image.topic(OFFSETS_TOPIC)
+        loaded = sum(node.group_partitions for node in self.nodes.values())
+        is_cut = any(node.groups_left_out for node in self.nodes.values())
+        return self.has_controller and not is_cut and (topic is None or loaded >= len(topic.partitions))
 
     @property
     def step_s(self) -> int:

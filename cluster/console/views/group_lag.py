@@ -1,11 +1,12 @@
 """Computes the lag of a group, its trend, and whether the group is stuck. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.cluster.console.history.messages import PositionState
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
+from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.metrics.reports import CommittedPosition
 
 STEADY_S = 7
@@ -59,14 +60,19 @@ def lag_progress(lag: int, produced: int, consumed: int, passed_s: float) -> Lag
 
 
 def group_summary(
-    state: SurveyedCluster, name: str, positions: Sequence[PositionLag], dead_letters: int | None
+    state: SurveyedCluster,
+    name: str,
+    positions: Sequence[PositionLag],
+    dead_letters: int | None,
+    uncommitted: Mapping[str, int],
 ) -> GroupSummary:
-    """Return the figures of a group in some of its partitions."""
+    """Return the figures of a group in some of its partitions. uncommitted: as in `GroupLagDetail`."""
     coordinator, group = state.groups[name]
     lags = [each.lag for each in positions]
-    lag, progress = sum(each.lag or 0 for each in lags), LagProgress()
+    unknown = sum(each.lag is None for each in lags) + sum(uncommitted.values())
+    lag, progress = total_lag([*(each.lag for each in lags), *[None] * bool(unknown)]), LagProgress()
     passed_s = state.at_ms / 1000 - state.nodes[coordinator].before_s
-    if passed_s > 0 and any(each.produced is not None for each in positions):
+    if lag is not None and passed_s > 0 and any(each.produced is not None for each in positions):
         produced, consumed = sum(it.produced or 0 for it in positions), sum(it.consumed or 0 for it in positions)
         progress = lag_progress(lag, produced, consumed, passed_s)
     lag_s = max((each.lag_s for each in lags if each.lag_s is not None), default=None)
@@ -75,12 +81,13 @@ def group_summary(
         group.state,
         coordinator,
         group.members,
-        sorted({each.topic for each in lags}),
+        sorted({*(each.topic for each in lags), *uncommitted}),
         lag,
-        None if lag and not lag_s else lag_s,
+        None if lag is None or (lag and not lag_s) else lag_s,
         *progress,
         stuck=any(each.stuck for each in lags),
         retries=group.retries,
         is_outage=group.is_outage,
         dead_letters=dead_letters,
+        unknown_lags=unknown,
     )

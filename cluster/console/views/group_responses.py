@@ -17,6 +17,8 @@ class GroupSummary(Struct, frozen=True):
     lag_change_per_s, consumed_per_s: records, over the last half minute. caught_up_in_s: None unless the lag falls.
     stuck: a partition has had lag for that long, and its committed offset has not moved. retries: records that wait
     for a retry. is_outage: the handlers fail for most keys. dead_letters: those that wait for a decision.
+    unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
+    group has not committed there. `lag` is then a lower bound, or None instead of 0.
     """
 
     group: str
@@ -24,7 +26,7 @@ class GroupSummary(Struct, frozen=True):
     coordinator: int
     members: int
     topics: list[str]
-    lag: int
+    lag: int | None
     lag_s: float | None
     trend: LagTrend
     lag_change_per_s: float | None
@@ -34,13 +36,15 @@ class GroupSummary(Struct, frozen=True):
     retries: int
     is_outage: bool
     dead_letters: int | None
+    unknown_lags: int = 0
 
 
 class GroupList(Struct, frozen=True):
-    """The groups that the caller may describe, by name. missing_nodes: the groups that they coordinate are missing."""
+    """The groups that the caller may describe, by name. has_all_groups: all coordinators have answered."""
 
     groups: list[GroupSummary]
     missing_nodes: list[int]
+    has_all_groups: bool
 
 
 class GroupPartitionLag(Struct, frozen=True):
@@ -57,11 +61,15 @@ class GroupPartitionLag(Struct, frozen=True):
 
 
 class GroupLagDetail(Struct, frozen=True):
-    """One group with the partitions in which it has committed offsets."""
+    """One group with the partitions in which it has committed offsets.
+
+    uncommitted: by subscribed topic, the number of partitions that may have records and have no committed offset.
+    """
 
     summary: GroupSummary
     partitions: list[GroupPartitionLag]
     missing_nodes: list[int]
+    uncommitted: dict[str, int]
 
 
 class GroupHistory(Struct, frozen=True):

@@ -35,7 +35,7 @@ class GroupViews:
         """List the groups with their lag and its trend."""
         state = await self._sources.survey.current_state()
         groups = await self._sources.groups.groups_of(state, self._sources.rights_of(caller))
-        return GroupList([each.summary for each in groups.values()], state.missing_nodes)
+        return GroupList([each.summary for each in groups.values()], state.missing_nodes, state.has_all_groups)
 
     @route("GET", "/groups/{group}/lag")
     async def show_group_lag(self, caller: Caller, request: GroupLagRequest) -> GroupLagDetail:
@@ -54,7 +54,6 @@ class GroupViews:
         state = await self._sources.survey.current_state()
         found = (await self._sources.groups.groups_of(state, rights)).get(name)
         if found is None:
-            missing = ", ".join(map(str, state.missing_nodes))
-            advice = f"node {missing} has not answered, so try again" if missing else "check its name"
+            advice = "check its name" if state.has_all_groups else "its coordinator may be unavailable, so try again"
             raise GroupIdNotFoundError(f"no node reports the group {name!r}: {advice}")
         return state, found

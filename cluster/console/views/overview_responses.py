@@ -33,6 +33,7 @@ class Overview(Struct, frozen=True):
 
     problems: the most serious first. controller: the leader of the metadata quorum, if this node has reached one.
     lag: of all groups, in records. connections: Kafka connections, and gRPC connections with an open stream.
+    has_all_groups: all coordinators have answered. has_all_lags: if not, `lag` is a lower bound or None.
     """
 
     health: ClusterHealth
@@ -53,10 +54,12 @@ class Overview(Struct, frozen=True):
     ack_p99_ms: float | None
     connections: float | None
     disk_used: float | None
-    lag: int
+    lag: int | None
     busiest_topics: list[OverviewTopic]
     slowest_groups: list[GroupSummary]
     missing_nodes: list[int]
+    has_all_groups: bool = True
+    has_all_lags: bool = True
 
 
 class OverviewHistory(Struct, frozen=True):

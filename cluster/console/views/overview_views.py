@@ -113,6 +113,8 @@ class OverviewViews:
         topics = [
             len(it.partitions) async for it in in_slices(image.topics_by_id.values()) if rights.sees_topic(it.name)
         ]
+        has_all_lags = state.has_all_groups and not any(each.unknown_lags for each in groups)
+        lag = sum(each.lag or 0 for each in groups)
         return Overview(
             health=health_of(len(image.brokers), problems),
             problems=problems[:PROBLEMS_MAX],
@@ -125,10 +127,12 @@ class OverviewViews:
             partitions=sum(topics),
             groups=len(groups),
             **now._asdict(),
-            lag=sum(each.lag for each in groups),
+            lag=lag if lag or has_all_lags else None,
             busiest_topics=await _busiest_topics(state, rights),
-            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda each: each.lag),
+            slowest_groups=heapq.nlargest(LISTED_MAX, groups, key=lambda each: (each.lag or 0, each.unknown_lags)),
             missing_nodes=state.missing_nodes,
+            has_all_groups=state.has_all_groups,
+            has_all_lags=has_all_lags,
         )
 
 

@@ -157,7 +157,7 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     """Yield the problems of a group. A group without members may have been stopped on purpose."""
     name, argument, in_url = group.group, shlex.quote(group.group.replace("`", "?")), quote(group.group, safe="")
     why, page = f"`ottla groups describe {argument}` says why.", f"/groups/{in_url}"
-    behind = _count(group.lag, "record")
+    behind = _count(group.lag or 0, "record")
     if group.is_outage:
         text = f"The handlers of group {name} fail for most keys."
         yield Problem(

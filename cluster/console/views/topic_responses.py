@@ -14,24 +14,26 @@ class TopicSummary(Struct, frozen=True, omit_defaults=True):
 
     internal: the cluster or a group owns the topic (`__consumer_offsets`, retry logs, dead letters). size_bytes: of the
     leaders' logs. records: offsets between log start and high watermark. under_replicated, offline, reassigning:
-    numbers of partitions. groups: how many have committed offsets. lag: the largest lag of those groups, in records.
+    numbers of partitions. groups: how many read it or have committed offsets. lag: the largest lag of those groups, in
+    records. is_outdated: no controller is known, so the numbers of partitions with faults may be too low.
     """
 
     name: str
     partitions: int
     replication_factor: int
     internal: bool = False
-    size_bytes: int = 0
-    records: int = 0
-    records_in_per_s: float = NO_RATE
-    records_out_per_s: float = NO_RATE
-    bytes_in_per_s: float = NO_RATE
-    bytes_out_per_s: float = NO_RATE
+    size_bytes: int | None = 0
+    records: int | None = 0
+    records_in_per_s: float | None = NO_RATE
+    records_out_per_s: float | None = NO_RATE
+    bytes_in_per_s: float | None = NO_RATE
+    bytes_out_per_s: float | None = NO_RATE
     under_replicated: int = 0
     offline: int = 0
     reassigning: int = 0
-    groups: int = 0
-    lag: int = 0
+    groups: int | None = 0
+    lag: int | None = 0
+    is_outdated: bool = False
 
 
 class TopicList(Struct, frozen=True):
@@ -69,11 +71,11 @@ class PartitionDetail(Struct, frozen=True):
 
 
 class TopicReader(Struct, frozen=True):
-    """A group that has committed offsets in a topic, with its lag in this topic."""
+    """A group that reads a topic or has committed offsets in it, with its lag in this topic."""
 
     group: str
     members: int
-    lag: int
+    lag: int | None
     lag_s: float | None
 
 

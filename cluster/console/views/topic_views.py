@@ -23,6 +23,7 @@ from ottla.cluster.console.views.topic_responses import (
     TopicSummary,
 )
 from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.security.caller import Caller
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import PartitionRegistration, TopicImage
@@ -106,43 +107,53 @@ async def _readers(groups: Iterable[GroupLagDetail]) -> dict[str, list[TopicRead
     """Return the groups of each topic."""
     found: dict[str, list[TopicReader]] = {}
     async for group in in_slices(groups, 10):
-        totals: dict[str, tuple[int, float | None]] = {}
+        lags: dict[str, list[int | None]] = {topic: [None] * bool(count) for topic, count in group.uncommitted.items()}
+        ages_s: dict[str, float] = {}
         async for each in in_slices(group.partitions):
-            lag, lag_s = totals.get(each.topic, (0, None))
-            totals[each.topic] = lag + (each.lag or 0), lag_s if each.lag_s is None else max(lag_s or 0, each.lag_s)
-        for topic, total in totals.items():
-            found.setdefault(topic, []).append(TopicReader(group.summary.group, group.summary.members, *total))
+            lags.setdefault(each.topic, []).append(each.lag)
+            if each.lag_s is not None:
+                ages_s[each.topic] = max(ages_s.get(each.topic, 0), each.lag_s)
+        for topic, parts in lags.items():
+            reader = TopicReader(group.summary.group, group.summary.members, total_lag(parts), ages_s.get(topic))
+            found.setdefault(topic, []).append(reader)
     return found
 
 
 async def topic_summary(state: SurveyedCluster, topic: TopicImage, readers: Sequence[TopicReader]) -> TopicSummary:
     """Return the figures of a topic."""
     reports = {node_id: found for node_id, node in state.nodes.items() if (found := node.topics.get(topic.name))}
-    size_bytes = records = under_replicated = offline = reassigning = 0
+    size_bytes = records = under_replicated = offline = reassigning = reported = 0
     async for number, each in in_slices(topic.partitions.items()):
         under_replicated += len(each.isr) < len(each.replicas) - len(each.adding)
         offline += each.leader < 0
         reassigning += each.reassigning
         if each.leader in reports and (leader := reports[each.leader].replicas.get(number)):
+            reported += 1
             size_bytes += leader.size_bytes
             records += max(leader.high_watermark - leader.log_start, 0)
     rates = [each.rates for each in reports.values()]
+    # A sum without some partitions would look like the whole.
+    is_whole = reported == len(topic.partitions)
+    lag = max((each.lag or 0 for each in readers), default=0)
+    has_all_groups = state.has_all_groups
+    has_all_lags = has_all_groups and all(each.lag is not None for each in readers)
     return TopicSummary(
         topic.name,
         len(topic.partitions),
         len(topic.partitions[0].target_replicas) if topic.partitions else 0,
         topic.name.startswith("__") or topic.name.endswith(SUFFIXES),
-        size_bytes,
-        records,
-        round(sum(each.records_in for each in rates), 1) or NO_RATE,
-        round(sum(each.records_out for each in rates), 1) or NO_RATE,
-        round(sum(each.bytes_in for each in rates), 0) or NO_RATE,
-        round(sum(each.bytes_out for each in rates), 0) or NO_RATE,
+        size_bytes if is_whole else None,
+        records if is_whole else None,
+        (round(sum(each.records_in for each in rates), 1) or NO_RATE) if is_whole else None,
+        (round(sum(each.records_out for each in rates), 1) or NO_RATE) if is_whole else None,
+        (round(sum(each.bytes_in for each in rates), 0) or NO_RATE) if is_whole else None,
+        (round(sum(each.bytes_out for each in rates), 0) or NO_RATE) if is_whole else None,
         under_replicated,
         offline,
         reassigning,
-        len(readers),
-        max((each.lag for each in readers), default=0),
+        len(readers) if has_all_groups else None,
+        lag if lag or has_all_lags else None,
+        not state.has_controller,
     )
 
 

@@ -1,5 +1,6 @@
 """Provides the lag of the groups that a caller may describe, for all views that show it."""
 
+from collections.abc import Container
 from functools import partial
 
 from ottla.cluster.console.views.caller_rights import CallerRights
@@ -30,9 +31,25 @@ async def _groups(state: SurveyedCluster, rights: CallerRights) -> dict[str, Gro
         topics = set(filter(rights.sees_topic, {each.topic for each in group.positions}))
         lags = [position_lag(state, each) async for each in in_slices(group.positions, 40) if each.topic in topics]
         lags.sort(key=lambda each: (each.lag.topic, each.lag.partition))
-        summary = group_summary(state, name, lags, _dead_letters(state, rights, name))
-        found[name] = GroupLagDetail(summary, [each.lag for each in lags], missing)
+        committed = {(each.topic, each.partition) for each in group.positions}
+        uncommitted = {
+            topic: await _count_uncommitted(state, topic, committed)
+            async for topic in in_slices(group.subscribed, 10)
+            if rights.sees_topic(topic)
+        }
+        summary = group_summary(state, name, lags, _dead_letters(state, rights, name), uncommitted)
+        found[name] = GroupLagDetail(summary, [each.lag for each in lags], missing, uncommitted)
     return found
+
+
+async def _count_uncommitted(state: SurveyedCluster, name: str, committed: Container[tuple[str, int]]) -> int:
+    """Count a topic's partitions without a committed offset. An empty one has no lag, so it does not count."""
+    topic, count = state.image.topic(name), 0
+    async for number in in_slices(() if topic is None else topic.partitions):
+        if (name, number) not in committed:
+            leader = state.leader_replica(name, number)
+            count += leader is None or leader.high_watermark > leader.log_start
+    return count
 
 
 def _dead_letters(state: SurveyedCluster, rights: CallerRights, group: str) -> int | None:

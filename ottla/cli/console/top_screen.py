@@ -61,7 +61,8 @@ def _plain(text: str, style: str = "") -> Text:
 def _health(overview: Overview, url: str) -> Iterable[Text]:
     yield _plain(overview.health.sentence, f"bold {STYLES[overview.health.level]}")
     leader = "no known leader" if overview.controller is None else f"node {overview.controller} leads"
-    counts = f"topics: {overview.topics:,}, partitions: {overview.partitions:,}, groups: {overview.groups:,}"
+    groups = f"{overview.groups:,}" if overview.has_all_groups else "unknown"
+    counts = f"topics: {overview.topics:,}, partitions: {overview.partitions:,}, groups: {groups}"
     yield _plain(f"console: {url}", "dim")
     yield _plain(f"quorum: {leader}; {counts}", "dim")
     for each in overview.problems[:PROBLEMS_SHOWN]:
@@ -80,7 +81,12 @@ def _figures(now: Overview, history: OverviewHistory, width: int) -> Table:
             history.records_out_per_s,
         ),
         ("ack p99", _shown(now.ack_p99_ms, "{:,.1f} ms"), _shown(now.ack_p50_ms, "p50 {:,.1f} ms"), history.ack_p99_ms),
-        ("lag", f"{now.lag:,}", "records", _stretched(history.groups.lag, len(history.times_ms))),
+        (
+            "lag",
+            _lag(now.lag, is_whole=now.has_all_lags),
+            "records",
+            _stretched(history.groups.lag, len(history.times_ms)),
+        ),
         ("connections", _shown(now.connections, "{:,.0f}"), "", history.connections),
     )
     table = Table.grid(padding=(0, 2))
@@ -110,7 +116,13 @@ def _tables(now: Overview) -> Iterable[RenderableType]:
     ]
     topics = [(it.name, f"{it.records_in_per_s:,.0f}", f"{it.records_out_per_s:,.0f}") for it in now.busiest_topics]
     groups = [
-        (it.group, str(it.members), f"{it.lag:,}", _shown(it.lag_s, "{:,.0f} s"), "stuck" if it.stuck else it.trend)
+        (
+            it.group,
+            str(it.members),
+            _lag(it.lag, is_whole=not it.unknown_lags),
+            _shown(it.lag_s, "{:,.0f} s"),
+            "stuck" if it.stuck else it.trend,
+        )
         for it in now.slowest_groups
     ]
     for headings, rows in (
@@ -129,6 +141,10 @@ def _tables(now: Overview) -> Iterable[RenderableType]:
 
 def _shown(value: float | None, form: str) -> str:
     return "-" if value is None else form.format(value)
+
+
+def _lag(lag: int | None, *, is_whole: bool) -> str:
+    return _shown(lag, "{:,}" if is_whole else ">= {:,}")
 
 
 def _bytes(per_s: float | None) -> str:

@@ -44,7 +44,7 @@ def summary(ends: tuple[int, int], offsets: tuple[int, int], leader: int = 1) ->
     groups = {"g": (1, GroupState("g", "Stable", 1, [position]))}
     written_ms = {CommittedPosition("t", 0, offsets[1]): NOW_MS - 45_000}
     state = SurveyedCluster(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, written_ms)
-    return group_summary(state, "g", [position_lag(state, position)], 0)
+    return group_summary(state, "g", [position_lag(state, position)], 0, {})
 
 
 @pytest.mark.parametrize(
@@ -71,7 +71,7 @@ def test_a_falling_lag_has_a_time_until_the_group_has_caught_up() -> None:
 
 def test_a_leader_that_does_not_answer_gives_no_trend() -> None:
     found = summary((50, 50), (10, 10), leader=2)
-    assert (found.trend, found.lag_s, found.stuck) == ("unknown", None, False)
+    assert (found.lag, found.trend, found.lag_s, found.stuck) == (None, "unknown", None, False)
 
 
 @pytest.mark.parametrize(("consumed", "trend"), [(2500, "steady"), (3500, "steady"), (1500, "rising"), (0, "rising")])

@@ -40,6 +40,15 @@ def test_a_groups_lag_by_partition_and_in_sum() -> None:
     assert 'kafka_consumergroup_lag{consumergroup="g\\"1",topic="t",partition="2"}' not in found
 
 
+def test_a_sum_is_absent_instead_of_0_while_a_lag_is_unknown() -> None:
+    lags = (GroupLag("t", 0, 10, 0, 0.0), GroupLag("t", 1, 1, -1, -1.0))
+    found = text(facts(2, CoordinatedGroup("unknown", 1, 1, lags), CoordinatedGroup("known", 1, 1, lags[:1])))
+    assert [line for line in found.splitlines() if "lag_sum{" in line or "max_lag_seconds{" in line] == [
+        'kafka_consumergroup_lag_sum{consumergroup="known",topic="t"} 0',
+        'kafka_consumergroup_group_max_lag_seconds{group="known"} 0.0',
+    ]
+
+
 def test_thousands_of_partitions_are_reported_per_topic() -> None:
     """A scrape must not cause an outage, and the sums in dashboards must stay correct."""
     found = text(facts(10_000))

@@ -56,16 +56,17 @@ const PROCESS_COLUMNS = [
     ${Object.entries(row.listeners).map(([name, address]) => html`<span><span class="muted">${name}</span> ${address}</span>`)}</div>` },
 ];
 
-function LagCell({ pair, isSlow }) {
-  if (!pair) return html`<td class="muted">${UNKNOWN}</td>`;
+function LagCell({ pair, isSlow, follower }) {
+  // A leader learns nothing more from a follower that is gone, and without a controller it keeps it in the ISR.
+  if (!pair || (!pair.out_of_sync && follower.condition === "unreachable")) return html`<td class="muted">${UNKNOWN}</td>`;
   const [main, rest] = pair.out_of_sync
     ? [`${number(pair.out_of_sync)} out of sync`, `${compact(pair.lag)} records behind`]
     : [pair.lag ? `${compact(pair.lag)} behind` : "caught up", pair.lag ? duration(pair.lag_ms) : plural(pair.partitions, "partition")];
   return html`<td class="pair ${isSlow ? "warning" : "neutral"}"><b>${main}</b><span>${rest}</span></td>`;
 }
 
-function LagMatrix({ data: { brokers, followers, slow_followers: slow } }) {
-  if (!followers.length) return html`<${Empty} title="No replication" command="ottla topics create orders">No partition has a follower.<//>`;
+function LagMatrix({ data: { brokers, followers, slow_followers: slow, missing_nodes } }) {
+  if (!followers.length) return html`<${Empty} title="No replication" unknown=${missing_nodes.length > 0} command="ottla topics create orders">No partition has a follower.<//>`;
   const find = (pairs, leader, follower) => pairs.find((each) => each.leader === leader.node_id && each.follower === follower.node_id);
   return html`<div class="table lag-matrix" tabindex="0" role="group" aria-label="Follower lag">
     <table aria-label="Follower lag">
@@ -73,7 +74,7 @@ function LagMatrix({ data: { brokers, followers, slow_followers: slow } }) {
       <tbody>
         ${brokers.map((leader) => html`<tr>
           <th scope="row">Leader ${leader.node_id}</th>
-          ${brokers.map((follower) => html`<${LagCell} pair=${find(followers, leader, follower)} isSlow=${find(slow, leader, follower)} />`)}
+          ${brokers.map((follower) => html`<${LagCell} follower=${follower} pair=${find(followers, leader, follower)} isSlow=${find(slow, leader, follower)} />`)}
         </tr>`)}
       </tbody>
     </table>
@@ -112,7 +113,7 @@ const ISR_COLUMNS = [
 export default function Brokers() {
   const brokers = useLive("/brokers");
   const isr = useLive(ISR_EVENTS);
-  const noChanges = html`<${Empty} title="No changes">No replica has left or joined an ISR since these nodes started.<//>`;
+  const noChanges = html`<${Empty} title="No changes">The nodes that answer have seen no replica leave or join an ISR since they started.<//>`;
   const byNode = (row) => row.node_id;
   return html`<${Page} title="Nodes">
     <${Loaded} result=${brokers}>

@@ -1,6 +1,6 @@
 // The clients of all nodes: their connections, their quotas and their errors.
 import { Ago, Badge, Card, Empty, Loaded, Page, Search, Stat, Stats } from "../ui/components.js";
-import { byteRate, compact, duration, number, plural, UNKNOWN } from "../ui/format.js";
+import { atLeast, byteRate, compact, duration, number, plural, UNKNOWN } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { useQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
@@ -69,10 +69,10 @@ const THROTTLED_COLUMNS = [
     row.delay_ms ? html`<${Badge} tone="warning">now, by ${duration(row.delay_ms)}<//>` : html`<${Ago} ms=${row.last_throttled_ms} />` },
 ];
 
-function Connections({ data: { clients, unlisted } }) {
+function Connections({ data: { clients, unlisted, missing_nodes } }) {
   const wanted = (useQuery()[0].q ?? "").toLowerCase();
   const rows = clients.filter((each) => [each.client_id, each.software, each.principal, ...each.hosts].join(" ").toLowerCase().includes(wanted));
-  const empty = wanted ? html`<${Empty} title="No client matches" />` : html`<${Empty} title="No clients" command="ottla consume TOPIC" />`;
+  const empty = wanted ? html`<${Empty} title="No client matches" />` : html`<${Empty} title="No clients" unknown=${missing_nodes.length > 0} command="ottla consume TOPIC" />`;
   const note = `Kafka connections, and gRPC connections with an open stream.${unlisted ? ` ${number(unlisted)} more are not listed.` : ""}`;
   return html`<${Card} title="Connections" note=${note} actions=${html`<${Search} label="Find a client" />`} flush>
     <${Table} label="Connections" columns=${CLIENT_COLUMNS} rows=${rows} sort="-connections" empty=${empty}
@@ -91,11 +91,12 @@ function Quotas({ quotas }) {
 
 function Activity({ data }) {
   const errors = Object.entries(data.errors).map(([code, count]) => ({ code, count }));
+  const isPartial = data.missing_nodes.length > 0;
   const delayed = new Set(data.throttled.filter((each) => each.delay_ms).map((each) => keyOf(each.user, each.client_id))).size;
   return html`<${Stats}>
-      <${Stat} label="Connections" value=${number(total(data.clients.map((each) => each.connections)) + data.unlisted)} note="to all nodes" />
-      <${Stat} label="Errors" value=${number(total(errors.map((each) => each.count)))} note="in the last hour" />
-      <${Stat} label="Throttled now" value=${data.quotas ? number(delayed) : UNKNOWN} tone=${delayed ? "warning" : ""}
+      <${Stat} label="Connections" value=${atLeast(number(total(data.clients.map((each) => each.connections)) + data.unlisted), isPartial)} note="to all nodes" />
+      <${Stat} label="Errors" value=${atLeast(number(total(errors.map((each) => each.count))), isPartial)} note="in the last hour" />
+      <${Stat} label="Throttled now" value=${data.quotas ? atLeast(number(delayed), isPartial) : UNKNOWN} tone=${delayed ? "warning" : ""}
         note=${data.quotas && plural(total(data.quotas.map((each) => Object.keys(each.rates).length)), "quota")} />
     <//>
     <${MissingNodes} nodes=${data.missing_nodes}>Some connections and errors may be missing.<//>
@@ -107,7 +108,7 @@ function Activity({ data }) {
     <//>`}
     <div class="columns">
       <${Card} title="Errors" note="In the last hour, one for each request or partition that has failed." flush>
-        <${Table} label="Errors" columns=${ERROR_COLUMNS} rows=${errors} rowKey=${(row) => row.code} empty=${html`<${Empty} title="No errors" />`} />
+        <${Table} label="Errors" columns=${ERROR_COLUMNS} rows=${errors} rowKey=${(row) => row.code} empty=${html`<${Empty} title="No errors" unknown=${isPartial} />`} />
       <//>
       <${Quotas} quotas=${data.quotas} />
     </div>`;

@@ -36,14 +36,14 @@ const COLUMNS = [
 ];
 
 function Overview() {
-  const empty = html`<${Empty} title="No dead letter waits." command="ottla new my-app">
+  const empty = (coverage) => html`<${Empty} title="No dead letter waits." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
     The handlers of an ottla.App give up a record after its last attempt. It then waits here until somebody redrives or discards it.
   <//>`;
   return html`<${Page} title="Dead letters" subtitle="Records that handlers have given up. Choose a group to inspect, edit and redrive them.">
     <${Loaded} result=${useLive("/dead-letters")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla dead-letters list GROUP" />
         <${Card} flush>
-          <${Table} label="Groups with dead letters" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty} />
+          <${Table} label="Groups with dead letters" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty(coverage)} />
         <//>`}
     <//>
   <//>`;
@@ -77,7 +77,8 @@ function OfGroup({ group }) {
   const actions = mayWrite && status === "waiting" && list?.matching > 0 && html`
     <button type="button" class="danger" disabled=${!result.isCurrent} onClick=${() => setVerdict("discard")}>Discard ${which}</button>
     <button type="button" class="primary" disabled=${!result.isCurrent} onClick=${() => setVerdict("redrive")}>Redrive ${which}</button>`;
-  const empty = html`<${Empty} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}." />`;
+  const empty = html`<${Empty} title="There is no ${status} dead letter${parts.describeFilter(filter)}${start ? " on this page" : ""}."
+    unknown=${list && parts.isPartial(list.coverage)} />`;
   return html`<${parts.GroupFailuresPage} group=${group} kind="Dead letters" other=${{ label: "Its retries", href: "/retries" }} actions=${actions}>
     <${Loaded} result=${result}>
       ${() => html`<${parts.Filters} list=${list}>

@@ -3,7 +3,7 @@ import { useRequest } from "../ui/api.js";
 import { Chart } from "../ui/chart.js";
 import { Ago, Badge, Card, Empty, Loaded, Notice, Page, Prose, Stat, Stats } from "../ui/components.js";
 import { DialogButton } from "../ui/dialog.js";
-import { duration, number, plural, rate, UNKNOWN } from "../ui/format.js";
+import { atLeast, duration, number, plural, rate, UNKNOWN } from "../ui/format.js";
 import { now, useLive } from "../ui/live.js";
 import { path, recordUrl, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
@@ -19,6 +19,7 @@ const HEADLINES = {
   Stuck: "This group is stuck.",
   "Handlers fail": "The handlers of this group fail.",
   "No members": "Nobody reads for this group.",
+  "Lag unknown": "The lag of this group is unknown.",
   Behind: "This group is more than a minute behind.",
   "Falling behind": "This group is falling behind.",
 };
@@ -98,14 +99,15 @@ function Reasons({ diagnosis: { reasons, progress, is_measuring }, summary, rows
 }
 
 function Figures({ group, summary }) {
-  const { lag, trend, lag_change_per_s, caught_up_in_s, retries, dead_letters } = summary;
+  const { lag, unknown_lags, trend, lag_change_per_s, caught_up_in_s, retries, dead_letters } = summary;
   const change = ["rising", "falling"].includes(trend) ? `, ${trend} by ${rate(Math.abs(lag_change_per_s))}` : "";
-  const isCatchingUp = lag > 0 && caught_up_in_s !== null;
+  const isCatchingUp = lag > 0 && !unknown_lags && caught_up_in_s !== null;
   const failures = (page) => withQuery(page, { group });
   return html`<${Stats}>
-    <${Stat} label="Lag" value=${number(lag)} note="records${change}" />
+    <${Stat} label="Lag" value=${atLeast(number(lag), unknown_lags)}
+      note=${unknown_lags ? `unknown in ${plural(unknown_lags, "partition")}` : lag === null ? "no committed offsets" : `records${change}`} />
     <${Stat} label="Behind by" value=${duration(behindMs(summary))} note="age of the oldest unread record" />
-    <${Stat} label="Caught up" value=${!lag ? "Yes" : isCatchingUp ? `in ${duration(caught_up_in_s * 1000)}` : UNKNOWN}
+    <${Stat} label="Caught up" value=${lag === 0 ? "Yes" : isCatchingUp ? `in ${duration(caught_up_in_s * 1000)}` : UNKNOWN}
       note=${lag > 0 && (isCatchingUp ? "at the rate of the last minute" : trend !== "unknown" && "the lag does not fall")} />
     <${Stat} label="Retries" value=${number(retries)} tone=${retries ? "warning" : ""} note=${html`<a href=${failures("/retries")}>Show retries</a>`} />
     <${Stat} label="Dead letters" value=${number(dead_letters)} tone=${dead_letters ? "warning" : ""}

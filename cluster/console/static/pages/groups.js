@@ -1,6 +1,6 @@
 // The list of groups, with those that need attention first.
 import { Card, Empty, Loaded, Notice, Page, Search } from "../ui/components.js";
-import { duration, number, plural, rate } from "../ui/format.js";
+import { atLeast, duration, number, plural, rate } from "../ui/format.js";
 import { useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
@@ -29,7 +29,7 @@ const COLUMNS = [
     hint: "Records after the committed offsets",
     numeric: true,
     width: "110px",
-    cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${number(row.lag)}`,
+    cell: (row) => html`<span class="muted" title=${row.trend}>${row.lag > 0 && ARROWS[row.trend]}</span> ${atLeast(number(row.lag), row.unknown_lags)}`,
   },
   { key: "lag_s", label: "Behind by", numeric: true, optional: true, width: "110px", value: behindMs, cell: (row) => duration(behindMs(row)) },
   { key: "consumed_per_s", label: "Consumed", numeric: true, optional: true, format: rate, width: "100px" },
@@ -46,16 +46,16 @@ function StuckGroups({ groups }) {
   <//>`;
 }
 
-function GroupTable({ groups }) {
+function GroupTable({ groups, unknown }) {
   const [{ q = "" }] = useQuery();
   const text = q.trim().toLowerCase();
   const rows = useMemo(() => groups.filter((each) => [each.group, ...each.topics].some((name) => name.toLowerCase().includes(text))), [groups, text]);
   const empty = groups.length
-    ? html`<${Empty} title="No group matches." />`
-    : html`<${Empty} title="There are no groups yet." command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
+    ? html`<${Empty} title="No group matches." unknown=${unknown} />`
+    : html`<${Empty} title="There are no groups yet." unknown=${unknown} command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
   return html`<div class="row toolbar">
       <${Search} label="Filter by group or topic" />
-      <span class="muted count">${number(rows.length)} of ${plural(groups.length, "group")}</span>
+      <span class="muted count">${number(rows.length)} of ${atLeast(plural(groups.length, "group"), unknown)}</span>
     </div>
     <${Card} flush>
       <${Table} label="Groups" columns=${COLUMNS} rows=${rows} rowKey=${(row) => row.group} rowTone=${toneOf} sort="status" empty=${empty} />
@@ -65,9 +65,9 @@ function GroupTable({ groups }) {
 export default function Groups() {
   return html`<${Page} title="Groups">
     <${Loaded} result=${useLive("/groups")}>
-      ${({ groups, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Some groups may be missing.<//>
+      ${({ groups, missing_nodes, has_all_groups }) => html`<${MissingNodes} nodes=${missing_nodes}>Some groups may be missing.<//>
         <${StuckGroups} groups=${groups} />
-        <${GroupTable} groups=${groups} />`}
+        <${GroupTable} groups=${groups} unknown=${!has_all_groups} />`}
     <//>
   <//>`;
 }

@@ -1,8 +1,8 @@
 // The first page: the cluster's health, its problems, and its last hour.
 import { Chart } from "../ui/chart.js";
 import { Badge, Card, Choice, CopyButton, Empty, Failure, Loaded, Page, Prose, Stat, Stats, ToneIcon } from "../ui/components.js";
-import { byteRate, compact, duration, number, percent, plural, rate, UNKNOWN } from "../ui/format.js";
-import { useLive } from "../ui/live.js";
+import { atLeast, byteRate, compact, duration, number, percent, plural, rate, UNKNOWN } from "../ui/format.js";
+import { useCurrentHealth, useLive } from "../ui/live.js";
 import { path, useQuery, withQuery } from "../ui/location.js";
 import { MissingNodes } from "../ui/missing_nodes.js";
 import { Condition } from "../ui/node_condition.js";
@@ -27,8 +27,10 @@ function Problem({ problem: { level, text, advice, page } }) {
   </li>`;
 }
 
-function Health({ overview }) {
-  const { health, problems, problems_left_out: leftOut, controller } = overview;
+function Health({ overview, error }) {
+  const { problems, problems_left_out: leftOut } = overview;
+  const health = useCurrentHealth(overview.health, error);
+  const controller = health === overview.health ? overview.controller : null;
   return html`<section class="card overview-health ${health.level}" aria-label="Health">
     <div class="verdict">
       <${ToneIcon} tone=${health.level} />
@@ -37,7 +39,7 @@ function Health({ overview }) {
         <p class="muted">
           <a href="/quorum">${controller === null ? "No known leader of the quorum" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
           ${" · "}<a href="/topics">${plural(overview.topics, "topic")}</a> with ${plural(overview.partitions, "partition")}
-          ${" · "}<a href="/groups">${plural(overview.groups, "group")}</a>
+          ${" · "}<a href="/groups">${overview.has_all_groups ? plural(overview.groups, "group") : "an unknown number of groups"}</a>
         </p>
       </div>
     </div>
@@ -51,15 +53,17 @@ function Health({ overview }) {
 
 function Figures({ overview: now }) {
   const behind = now.slowest_groups.filter((each) => each.lag > 0);
+  const hasNoGroups = !now.groups && now.has_all_groups;
   const oldest = Math.max(...behind.map((each) => each.lag_s ?? -1));
+  const sum = (text) => atLeast(text, now.missing_nodes.length > 0);
   return html`<${Stats}>
-    <${Stat} label="Records in" value=${rate(now.records_in_per_s)} note=${byteRate(now.bytes_in_per_s)} />
-    <${Stat} label="Records out" value=${rate(now.records_out_per_s)} note=${byteRate(now.bytes_out_per_s)} />
+    <${Stat} label="Records in" value=${sum(rate(now.records_in_per_s))} note=${sum(byteRate(now.bytes_in_per_s))} />
+    <${Stat} label="Records out" value=${sum(rate(now.records_out_per_s))} note=${sum(byteRate(now.bytes_out_per_s))} />
     <${Stat} label="Ack latency, p99" value=${duration(now.ack_p99_ms)}
-      note=${now.ack_p50_ms === null ? "no writes" : `median ${duration(now.ack_p50_ms)}`} />
-    <${Stat} label="Consumer lag" value=${now.groups ? compact(now.lag) : UNKNOWN} href="/groups"
-      note=${!now.groups ? "no groups" : oldest >= 0 ? `up to ${duration(oldest * 1000)} behind` : "records"} />
-    <${Stat} label="Connections" value=${number(now.connections)} href="/clients" note="Kafka and gRPC" />
+      note=${now.ack_p50_ms === null ? (now.missing_nodes.length ? "unknown" : "no writes") : `median ${duration(now.ack_p50_ms)}`} />
+    <${Stat} label="Consumer lag" value=${hasNoGroups ? UNKNOWN : atLeast(compact(now.lag), !now.has_all_lags)} href="/groups"
+      note=${hasNoGroups ? "no groups" : now.lag === null ? "unknown" : oldest >= 0 ? `up to ${duration(oldest * 1000)} behind` : "records"} />
+    <${Stat} label="Connections" value=${sum(number(now.connections))} href="/clients" note="Kafka and gRPC" />
     <${Stat} label="Disk used" value=${percent(now.disk_used)} href="/brokers" note="on the fullest node" />
   <//>`;
 }
@@ -100,11 +104,11 @@ function Lists({ overview }) {
   const trend = (row) => (row.stuck ? html`<${Badge} tone="warning">stuck<//>` : html`<span class="muted">${row.trend === "unknown" ? UNKNOWN : row.trend}</span>`);
   const groups = [
     { key: "group", label: "Group", cell: (row) => html`<a href=${path`/groups/${row.group}`}>${row.group}</a>` },
-    { key: "lag", label: "Lag", numeric: true, format: compact, width: "76px" },
+    { key: "lag", label: "Lag", numeric: true, cell: (row) => atLeast(compact(row.lag), row.unknown_lags), width: "76px" },
     { key: "trend", label: "Trend", cell: trend, width: "88px" },
   ];
-  const noTraffic = html`<${Empty} title="No traffic" command=${overview.topics ? "ottla produce TOPIC" : "ottla topics create orders"} />`;
-  const noGroups = html`<${Empty} title="No groups" command="ottla consume TOPIC --group NAME" />`;
+  const noTraffic = html`<${Empty} title="No traffic" unknown=${overview.missing_nodes.length > 0} command=${overview.topics ? "ottla produce TOPIC" : "ottla topics create orders"} />`;
+  const noGroups = html`<${Empty} title="No groups" unknown=${!overview.has_all_groups} command="ottla consume TOPIC --group NAME" />`;
   return html`<div class="overview-grid">
     <${Card} title="Nodes" flush><${Table} label="Nodes" columns=${nodes} rows=${overview.nodes} rowKey=${(row) => row.node_id} /><//>
     <${Card} title="Busiest topics" flush>
@@ -129,7 +133,7 @@ export default function Overview() {
   const ranges = html`<${Choice} label="Time range" options=${RANGES} value=${query.range_s ?? ""} onChange=${(range_s) => setQuery({ range_s })} />`;
   return html`<${Page} title="Overview" actions=${ranges}>
     <${Loaded} result=${overview}>
-      ${(data) => html`<${Health} overview=${data} />
+      ${(data) => html`<${Health} overview=${data} error=${overview.error} />
         <${Figures} overview=${data} />
         <div class="overview-charts stack"><${Loaded} result=${history}>${(found) => html`<${Charts} history=${found} overview=${data} />`}<//></div>
         <${Lists} overview=${data} />`}

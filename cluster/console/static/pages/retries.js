@@ -35,14 +35,14 @@ const GROUP_COLUMNS = [
 ];
 
 function Overview() {
-  const empty = html`<${Empty} title="No record waits for a retry." command="ottla new my-app">
+  const empty = (coverage) => html`<${Empty} title="No record waits for a retry." unknown=${parts.isPartial(coverage)} command="ottla new my-app">
     When a handler of an ottla.App fails, the record waits here with the later records of its key, and all other keys continue.
   <//>`;
   return html`<${Page} title="Retries" subtitle="Records whose handlers have failed and will get them again. Choose a group to see its keys.">
     <${Loaded} result=${useLive("/retries")}>
       ${({ groups, coverage }) => html`<${parts.Coverage} coverage=${coverage} command="ottla retries list GROUP" />
         <${Card} flush>
-          <${Table} label="Groups with retries" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty} />
+          <${Table} label="Groups with retries" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-waiting" empty=${empty(coverage)} />
         <//>`}
     <//>
   <//>`;
@@ -126,7 +126,7 @@ function OfGroup({ group }) {
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
         <${Card} flush>
           <${Table} label="Retries" columns=${columnsOf(actionsOf)} rows=${rows} rowKey=${nameOf} fixed
-            empty=${html`<${Empty} title="No record${words} waits for a retry." />`} />
+            empty=${html`<${Empty} title="No record${words} waits for a retry." unknown=${parts.isPartial(coverage)} />`} />
         <//>
         ${chosen && html`<${Details} key=${chosen} group=${group} chosen=${chosen} actionsOf=${actionsOf} onClose=${closeDetails} />`}`}
     <//>

@@ -31,7 +31,7 @@ const GROUP_COLUMNS = [
 ];
 
 function Figures({ summary, min_insync_replicas }) {
-  const figure = (name) => summary[name] ?? 0;
+  const figure = (name) => (name in summary ? summary[name] : 0);
   return html`<${Stats}>
     <${Stat} label="Size" value=${bytes(figure("size_bytes"))} note=${plural(figure("records"), "record")} />
     <${Stat} label="Records in" value=${rate(figure("records_in_per_s"))} note=${byteRate(figure("bytes_in_per_s"))} />
@@ -56,8 +56,8 @@ function History({ topic }) {
   <//>`;
 }
 
-function Readers({ topic, groups }) {
-  const empty = html`<${Empty} title="No group has offsets in this topic." command="ottla consume ${topic} --group my-group" />`;
+function Readers({ topic, groups, unknown }) {
+  const empty = html`<${Empty} title="No group has offsets in this topic." unknown=${unknown} command="ottla consume ${topic} --group my-group" />`;
   return html`<${Card} title="Groups that read it" flush>
     <div class="readers">
       <${Table} label="Groups" columns=${GROUP_COLUMNS} rows=${groups} rowKey=${(row) => row.group} sort="-lag" sortParameter="groups" empty=${empty} />
@@ -77,10 +77,12 @@ export default function Topic({ topic }) {
   const badges = detail && topicTone(detail.summary) && html`<${TopicHealth} summary=${detail.summary} />`;
   return html`<${TopicPage} topic=${topic} badges=${badges} actions=${actions}>
     <${Loaded} result=${result}>
-      ${() => html`<${MissingNodes} nodes=${detail.missing_nodes}>Some sizes, offsets and rates are missing.<//>
+      ${() => html`<${MissingNodes} nodes=${detail.missing_nodes}>
+          Some sizes, offsets, rates and groups are unknown.${detail.summary.is_outdated && " No controller is known, so the leaders and replicas below may be out of date."}
+        <//>
         <${Figures} ...${detail} />
         <${ReassignmentProgress} topic=${topic} partitions=${detail.partitions} may=${may} />
-        <div class="columns"><${History} topic=${topic} /><${Readers} topic=${topic} groups=${detail.groups} /></div>
+        <div class="columns"><${History} topic=${topic} /><${Readers} topic=${topic} groups=${detail.groups} unknown=${detail.summary.groups === null} /></div>
         <${Partitions} topic=${topic} detail=${detail} may=${may} />`}
     <//>
   <//>`;

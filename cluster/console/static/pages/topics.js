@@ -13,9 +13,9 @@ import { TopicHealth, topicTone } from "./topic/health.js";
 
 const SEVERITIES = { critical: 3, warning: 2, accent: 1 };
 
-/** The node leaves out a figure that is zero. */
+/** The node leaves out a figure that is zero, and sends null for one that is unknown. */
 function figure(key, label, format, width, more) {
-  const cell = (row) => (row[key] ? format(row[key]) : html`<span class="muted">${format(0)}</span>`);
+  const cell = (row) => (row[key] ? format(row[key]) : html`<span class="muted">${format(row[key] === null ? null : 0)}</span>`);
   return { key, label, cell, width, numeric: true, optional: true, value: (row) => row[key] ?? 0, ...more };
 }
 
@@ -97,7 +97,7 @@ export default function Topics() {
     html`<${DialogButton} class="primary" label="Create topic">${(close) => html`<${CreateTopic} onClose=${close} />`}<//>`;
   return html`<${Page} title="Topics" actions=${create}>
     <${Loaded} result=${list}>
-      ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Sizes and rates may be too low.<//>
+      ${({ topics, missing_nodes }) => html`<${MissingNodes} nodes=${missing_nodes}>Some figures are unknown.<//>
         <${TopicTable} topics=${topics} />`}
     <//>
   <//>`;

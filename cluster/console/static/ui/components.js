@@ -96,8 +96,9 @@ export function Loaded({ result: { data, error }, children }) {
   return html`<${Failure} error=${error} />${data !== undefined && children(data)}`;
 }
 
-/** Says why there is nothing to show. command: one that changes this. */
-export function Empty({ title, command, children }) {
+/** Says why there is nothing to show. command: one that changes this. unknown: the data is incomplete. */
+export function Empty({ title, command, unknown, children }) {
+  if (unknown) return html`<${Empty} title="Unknown">The data is incomplete, so there may be some.<//>`;
   return html`<div class="empty">
     <strong>${title}</strong>
     ${children && html`<p class="muted">${children}</p>`} ${command && html`<${Command} text=${command} />`}

@@ -48,6 +48,11 @@ export const duration = ifKnown((ms) => {
   return `${Math.floor(s / largeS)}\u00a0${large}${rest ? ` ${rest}\u00a0${small}` : ""}`;
 });
 
+/** Marks a sum from which some parts are missing: ≥ 1,234 */
+export function atLeast(text, isPartial) {
+  return isPartial && text !== UNKNOWN ? `≥\u00a0${text}` : text;
+}
+
 /** "3 topics", "1 topic" */
 export function plural(count, noun, nouns = `${noun}s`) {
   return `${number(count)} ${count === 1 ? noun : nouns}`;

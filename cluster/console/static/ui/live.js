@@ -26,6 +26,12 @@ export function useLive(path) {
   return useStore(store);
 }
 
+/** Returns a health from `useLive`, or an unknown one while its updates fail. */
+export function useCurrentHealth(health, error) {
+  const isLost = useStore(connection).lostAt > 0;
+  return isLost || error ? { level: "neutral", sentence: "The health of the cluster is unknown." } : health;
+}
+
 /** Gets all live data again at once, for example after an action has changed it. */
 export function refreshLive(delayMs = 0) {
   abort.abort();

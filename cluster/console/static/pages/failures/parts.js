@@ -70,6 +70,9 @@ export function Filters({ list, children }) {
     </div>`}`;
 }
 
+/** Returns whether a response may lack records. */
+export const isPartial = ({ unread, skipped, problems }) => unread > 0 || skipped > 0 || problems.length > 0;
+
 /** Says what a response lacks. command: one that has no limit. */
 export function Coverage({ coverage: { unread, skipped, problems }, command }) {
   return html`${unread > 0 && html`<${Notice} role="status">This list is not complete yet: ${plural(unread, "record")} must still be read.<//>`}

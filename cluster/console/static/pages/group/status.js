@@ -12,6 +12,7 @@ const STATUSES = [
   ["Rebalancing", "accent", (group) => group.members > 0 && group.state !== "Stable"],
   ["Catching up", "accent", (group) => group.trend === "falling" && group.lag > 0],
   ["Behind", "warning", (group) => behindMs(group) > BEHIND_MS],
+  ["Lag unknown", "neutral", (group) => group.unknown_lags > 0 || (group.members > 0 && group.lag === null)],
   ["Reading", "ok", (group) => group.members > 0],
   ["Idle", "neutral", () => true],
 ];

@@ -48,7 +48,8 @@ export function DeleteTopic({ topic, detail: { summary, groups }, onClose }) {
   }
   return html`<${FormDialog} title="Delete ${topic}" submit="Delete the topic" danger confirmName=${topic} onSubmit=${remove} onClose=${onClose}>
     <p>
-      This permanently deletes the topic with ${plural(summary.records ?? 0, "record")} (${bytes(summary.size_bytes ?? 0)}).
+      This permanently deletes the topic with${" "}
+      ${summary.records === null ? "an unknown number of records" : `${plural(summary.records ?? 0, "record")} (${bytes(summary.size_bytes ?? 0)})`}.
       ${groups.length > 0 && ` ${plural(groups.length, "group has", "groups have")} offsets in it.`}
     </p>
   <//>`;

@@ -1,7 +1,8 @@
 // The health of a topic, from its summary.
 import { Badge } from "../../ui/components.js";
 import { number } from "../../ui/format.js";
-import { html } from "../../ui/preact.js";
+import { connection } from "../../ui/live.js";
+import { html, useStore } from "../../ui/preact.js";
 
 /** Returns the tone of a topic that needs attention, or "". */
 export function topicTone({ offline, under_replicated, reassigning }) {
@@ -10,7 +11,8 @@ export function topicTone({ offline, under_replicated, reassigning }) {
 
 export function TopicHealth({ summary }) {
   const tone = topicTone(summary);
-  if (!tone) return html`<span class="muted">In sync</span>`;
+  const isLost = useStore(connection).lostAt > 0;
+  if (!tone) return html`<span class="muted">${isLost || summary.is_outdated ? "Unknown" : "In sync"}</span>`;
   const [count, state] = {
     critical: [summary.offline, "without leader"],
     warning: [summary.under_replicated, "under-replicated"],

@@ -17,7 +17,7 @@ function Plan({ moves, partitions }) {
   const rows = moves.map(({ partition, replicas }) => {
     const before = idsOf(partitions[partition]);
     const copies = replicas.filter((each) => !before.includes(each)).length;
-    return { partition, before, replicas, copied: copies * (partitions[partition].size_bytes ?? 0) };
+    return { partition, before, replicas, copied: copies && copies * (partitions[partition].size_bytes ?? NaN) };
   });
   const columns = [
     { key: "partition", label: "Partition" },
@@ -25,7 +25,8 @@ function Plan({ moves, partitions }) {
     { key: "replicas", label: "Afterwards", cell: (row) => html`<b>${listed(row.replicas)}</b>` },
     { key: "copied", label: "To copy", numeric: true, format: bytes },
   ];
-  return html`<p>This plan changes ${plural(rows.length, "partition")} and copies ${bytes(sum(rows.map((each) => each.copied)))}.</p>
+  const total = sum(rows.map((each) => each.copied));
+  return html`<p>This plan changes ${plural(rows.length, "partition")} and copies ${Number.isNaN(total) ? "an unknown amount" : bytes(total)}.</p>
     <${Table} label="Plan" columns=${columns} rows=${rows} rowKey=${(row) => row.partition} />`;
 }
 
