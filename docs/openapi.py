@@ -10,7 +10,7 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 
-from ottla.cluster.console.routes import PREFIX, ApiRoute, Download, routes_of
+from ottla.cluster.console.routes import ApiRoute, Download, routes_of
 from ottla.cluster.console.site.errors import ApiErrorBody
 
 ROOT = Path(__file__).parents[1]
@@ -63,7 +63,7 @@ def openapi_document() -> str:
     head = {
         "openapi": "3.1.0",
         "info": {"title": "Ottla console", "version": "1", "description": DESCRIPTION},
-        "servers": [{"url": PREFIX}],
+        "servers": [{"url": "."}],
         "security": [{}, {"basic": []}, {"bearer": []}],
     }
     logins = {scheme: {"type": "http", "scheme": scheme} for scheme in ("basic", "bearer")}

@@ -54,6 +54,13 @@ class StaticFiles:
             return HttpResponse(200, content_type, [found.compressed], [*caching, GZIP_HEADER])
         return HttpResponse(200, content_type, [found.plain], caching)
 
+    async def page_response(self, root: str) -> HttpResponse:
+        """Return `index.html`. root: the URL of the console's first page, relative to the requested one."""
+        page = await run_in_cpu_thread(self._load, "index.html")
+        assert page is not None, "index.html is part of the package"
+        body = page.plain.replace(b'"/static/', f'"{root}static/'.encode())
+        return HttpResponse(200, HTML, [body], [("Cache-Control", "no-store")])
+
     def _load(self, name: str) -> _StaticFile | None:
         path = FOLDER / name
         if not path.is_file():

@@ -125,12 +125,12 @@ async function start() {
     setTimeout(start, RETRY_MS);
     return show(html`<main class="login"><${Failure} error=${error} /></main>`);
   }
-  if (location.pathname === "/login") navigate("/", { replace: true });
+  if (currentUrl.value.pathname === "/login") navigate("/", { replace: true });
   show(html`<${App} />`);
   const from = Number.parseInt(arrival.get("from"));
   if (from >= 0) toast(`This page has moved from node ${from} to node ${session.value.node_id}.`, "accent");
 }
 
 // The page's module loads while the session does. `CurrentPage` asks for it again and reports a failure.
-loadPage(location.pathname).catch(() => {});
+loadPage(currentUrl.value.pathname).catch(() => {});
 start();

@@ -2,7 +2,8 @@
 import { request } from "./ui/api.js";
 import { Failure, Field } from "./ui/components.js";
 import { useAction } from "./ui/dialog.js";
-import { html } from "./ui/preact.js";
+import { currentUrl } from "./ui/location.js";
+import { html, PREFIX } from "./ui/preact.js";
 
 export function Login() {
   const { run, busy, error } = useAction();
@@ -12,7 +13,7 @@ export function Login() {
     run(async () => {
       await request("POST", "/session", credentials);
       // A new page has no data of the previous user, and its security policy names the other nodes.
-      if (location.pathname === "/login") location.replace("/");
+      if (currentUrl.value.pathname === "/login") location.replace(`${PREFIX}/`);
       else location.reload();
     });
   }

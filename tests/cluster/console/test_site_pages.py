@@ -5,7 +5,12 @@ import gzip
 import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from types import SimpleNamespace
+from typing import Any
 
+import pytest
+
+from ottla.cluster.console.site.pages import ConsolePages
 from ottla.cluster.console.site.static_files import FOLDER
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.node_security import NodeSecurity
@@ -95,3 +100,19 @@ def test_a_path_cannot_leave_the_folder() -> None:
                 assert (await clients.ask(f"/static/{name}")).status == 404, name
 
     asyncio.run(run())
+
+
+@pytest.mark.parametrize(
+    ("path", "prefix", "script"),
+    [
+        ("/", "", "./static/app.js"),
+        ("/topics/a/messages", "", "../../static/app.js"),
+        ("/groups/a/b", "/tools/ottla/", "/tools/ottla/static/app.js"),
+        ("/topics", "//other.example", "./static/app.js"),
+        ("/topics", '/"><script>', "./static/app.js"),
+    ],
+)
+def test_a_page_finds_its_files_under_any_prefix(path: str, prefix: str, script: str) -> None:
+    request: Any = SimpleNamespace(method="GET", path=path, headers={"x-forwarded-prefix": prefix})
+    response = asyncio.run(ConsolePages().answer_page(request, []))
+    assert f'<script type="module" src="{script}">'.encode() in b"".join(response.body)

@@ -91,7 +91,7 @@ def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalClust
     page.get_by_role("link", name="Settings").click()
     retention = rows(page, "Settings").filter(has=page.get_by_role("button", name="Change retention.ms"))
     expect(retention).to_contain_text(re.compile(r"7200000.*This topic"))
-    open_dialog(page, "Change retention.ms").get_by_label("Value").fill("86400000")
+    open_dialog(page, "Change retention.ms").get_by_label("Value").fill("23 h 60min")
     submit(dialog, "Save")
     expect(retention).to_contain_text("86400000")
     expect(open_dialog(page, "Reset retention.ms")).to_contain_text("604800000")

@@ -55,7 +55,7 @@ function GroupTable({ groups, unknown }) {
     : html`<${Empty} title="There are no groups yet." unknown=${unknown} command="ottla consume orders --group billing">A group exists as soon as a consumer joins it.<//>`;
   return html`<div class="row toolbar">
       <${Search} label="Filter by group or topic" />
-      <span class="muted count">${number(rows.length)} of ${atLeast(plural(groups.length, "group"), unknown)}</span>
+      <span class="muted count">${number(rows.length)} of ${plural(groups.length, unknown ? "known group" : "group")}</span>
     </div>
     <${Card} flush>
       <${Table} label="Groups" columns=${COLUMNS} rows=${rows} rowKey=${(row) => row.group} rowTone=${toneOf} sort="status" empty=${empty} />

@@ -4,7 +4,7 @@ import { CopyButton, Loaded } from "../ui/components.js";
 import { DialogButton, FormDialog, toast } from "../ui/dialog.js";
 import { dateTime } from "../ui/format.js";
 import { path, recordUrl, useQuery, withQuery } from "../ui/location.js";
-import { html, useEffect, useRef } from "../ui/preact.js";
+import { html, PREFIX, useEffect, useRef } from "../ui/preact.js";
 import { RecordDetails } from "../ui/record.js";
 import { isEditable, ProduceDialog } from "./messages_dialogs.js";
 import { FORMATS } from "./messages_search.js";
@@ -32,7 +32,7 @@ export function RecordPanel({ topic, mayProduce, onSent }) {
   const panel = useRef();
   useEffect(() => panel.current.focus(), [address]);
   const close = () => setQuery({ partition: "", offset: "" });
-  const link = location.origin + recordUrl(topic, partition, offset);
+  const link = location.origin + PREFIX + recordUrl(topic, partition, offset);
   const formats = html`<select aria-label="Format of values" onChange=${(event) => setQuery({ format: event.target.value })}>
     ${FORMATS.map(([value, label]) => html`<option value=${value} selected=${value === (format ?? "")}>${label}</option>`)}
   </select>`;

@@ -2,7 +2,7 @@
 import { request, useRequest } from "../ui/api.js";
 import { Badge, Card, Check, Empty, Field, Loaded, Prose, Search, TopicPage } from "../ui/components.js";
 import { FormDialog, toast } from "../ui/dialog.js";
-import { bytes, duration } from "../ui/format.js";
+import { bytes, duration, parseBytes, parseDuration } from "../ui/format.js";
 import { path, useQuery } from "../ui/location.js";
 import { html, loadStyles, useState } from "../ui/preact.js";
 import { useRights } from "../ui/session.js";
@@ -11,11 +11,25 @@ import { Table } from "../ui/table.js";
 await loadStyles(import.meta.url);
 
 const RELOAD_EVERY_MS = 5000;
+const INT64_MAX = "9223372036854775807";
 const SOURCES = { topic: "This topic", broker: "Node", cluster: "Cluster", static: "Node's file", default: "Default" };
+
+const UNITS = {
+  ms: { format: duration, parse: parseDuration, advice: "Milliseconds, or a time such as 3 d or 1 h 30 min." },
+  bytes: { format: bytes, parse: parseBytes, advice: "Bytes, or a size such as 500 MB or 1 GiB." },
+};
+const unitOf = (name) => UNITS[name.split(".").at(-1)];
+
+/** Returns the number for a text with units. Any other text goes to the node unchanged, which says what it accepts. */
+function inDigits(name, text) {
+  if (!unitOf(name)) return text;
+  if (text.trim() !== "no limit") return String(unitOf(name).parse(text) ?? text);
+  return name.startsWith("retention.") ? "-1" : INT64_MAX;
+}
 
 /** Returns a number of milliseconds or bytes in a readable unit, or "". */
 function inWords(name, value) {
-  const format = name.endsWith(".ms") ? duration : name.endsWith(".bytes") ? bytes : null;
+  const format = unitOf(name)?.format;
   if (!format || !/^(-1|\d+)$/.test(value)) return "";
   if (value === "-1" || Number(value) > Number.MAX_SAFE_INTEGER) return "no limit";
   return Number(value) < 1000 ? "" : format(Number(value));
@@ -29,9 +43,11 @@ function Value({ name, value }) {
 
 function ChangeSetting({ setting: { name, value, description }, onChange, onClose }) {
   const [typed, setTyped] = useState(value);
-  return html`<${FormDialog} title="Change ${name}" submit="Save" onSubmit=${() => onChange({ set: { [name]: typed } })} onClose=${onClose}>
+  const digits = inDigits(name, typed);
+  const hint = digits === typed ? inWords(name, typed) || unitOf(name)?.advice : `= ${digits}`;
+  return html`<${FormDialog} title="Change ${name}" submit="Save" onSubmit=${() => onChange({ set: { [name]: digits } })} onClose=${onClose}>
     <p class="muted"><${Prose} text=${description} /></p>
-    <${Field} label="Value" class="mono" value=${typed} onInput=${(event) => setTyped(event.target.value)} hint=${inWords(name, typed)} />
+    <${Field} label="Value" class="mono" value=${typed} onInput=${(event) => setTyped(event.target.value)} hint=${hint} />
   <//>`;
 }
 

@@ -1,7 +1,7 @@
 // Requests to the node's JSON API. Paths begin after /api/v1.
-import { useEffect, useState } from "./preact.js";
+import { PREFIX, useEffect, useState } from "./preact.js";
 
-export const API = "/api/v1";
+export const API = `${PREFIX}/api/v1`;
 
 /** The node has refused a request, or has not answered (status 0). */
 export class ApiError extends Error {

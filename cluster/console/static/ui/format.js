@@ -48,9 +48,28 @@ export const duration = ifKnown((ms) => {
   return `${Math.floor(s / largeS)}\u00a0${large}${rest ? ` ${rest}\u00a0${small}` : ""}`;
 });
 
-/** Marks a sum from which some parts are missing: ≥ 1,234 */
+const MS = { ms: 1, s: 1e3, m: 6e4, min: 6e4, h: 3.6e6, d: 8.64e7 };
+const BYTES = { b: 1, kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12, pb: 1e15, kib: 2 ** 10, mib: 2 ** 20, gib: 2 ** 30, tib: 2 ** 40 };
+
+function parseAmount(text, units) {
+  let total = 0;
+  const rest = text.toLowerCase().replace(/(\d{1,3}(?:,\d{3})+|\d+(?:\.\d+)?)\s*([a-z]+)/g, (_, count, unit) => {
+    total += count.replaceAll(",", "") * units[unit];
+    return "";
+  });
+  return text.trim() && !rest.trim() && Number.isSafeInteger(Math.round(total)) ? Math.round(total) : null;
+}
+
+/** Returns the milliseconds of a text such as "3d" or "2 d 4 h", or null. It reads all that `duration` writes. */
+export const parseDuration = (text) => parseAmount(text, MS);
+
+/** Returns the bytes of a text such as "1.5 GB" or "16MiB", or null. It reads all that `bytes` writes. */
+export const parseBytes = (text) => parseAmount(text, BYTES);
+
+/** Marks a sum from which some parts are missing: ≥ 1,234. Such a sum of 0 is unknown. */
 export function atLeast(text, isPartial) {
-  return isPartial && text !== UNKNOWN ? `≥\u00a0${text}` : text;
+  if (!isPartial) return text;
+  return text === UNKNOWN || /^0(?!\.)/.test(text) ? UNKNOWN : `≥\u00a0${text}`;
 }
 
 /** "3 topics", "1 topic" */

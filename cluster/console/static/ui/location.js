@@ -1,14 +1,21 @@
 // The URL holds the whole state of a view.
-import { Store, useStore } from "./preact.js";
+import { PREFIX, Store, useStore } from "./preact.js";
 
 const EARLIER_RECORDS = 5;
 
-export const currentUrl = new Store(new URL(location.href));
+/** Returns a URL of the browser without the proxy's prefix. */
+function withoutPrefix(href) {
+  const url = new URL(href, location.href);
+  return Object.assign(url, { pathname: url.pathname.slice(PREFIX.length) || "/" });
+}
 
-/** Shows another view. replace: without a new entry in the browser's history. */
+/** The URL of the view, without the prefix. Use it instead of `location`. */
+export const currentUrl = new Store(withoutPrefix(location.href));
+
+/** Shows another view. url: a path with its query. replace: without a new entry in the browser's history. */
 export function navigate(url, { replace = false } = {}) {
-  history[replace ? "replaceState" : "pushState"](null, "", url);
-  currentUrl.set(new URL(location.href));
+  history[replace ? "replaceState" : "pushState"](null, "", PREFIX + url);
+  currentUrl.set(withoutPrefix(location.href));
 }
 
 /** Encodes the values in a path: path`/topics/${name}`. A browser would resolve . and .., so they get a leading ~. */
@@ -43,16 +50,18 @@ export function useQuery() {
 
 function changeQuery(changes, { replace = true } = {}) {
   const parameters = { ...Object.fromEntries(currentUrl.value.searchParams), ...changes };
-  navigate(withQuery(location.pathname, parameters), { replace });
+  navigate(withQuery(currentUrl.value.pathname, parameters), { replace });
 }
 
-addEventListener("popstate", () => currentUrl.set(new URL(location.href)));
+// A browser resolves the icon's relative URL again for each view, where it would be wrong.
+document.querySelector("link[rel=icon]").href = `${PREFIX}/static/icon.svg`;
+addEventListener("popstate", () => currentUrl.set(withoutPrefix(location.href)));
 addEventListener("click", (event) => {
   const link = event.target.closest?.("a[href]");
   const isPlainClick = !(event.defaultPrevented || event.button || event.metaKey || event.ctrlKey || event.shiftKey);
   if (!link || !isPlainClick || link.hasAttribute("download") || link.hasAttribute("target")) return;
-  const url = new URL(link.getAttribute("href"), location.href);
+  const url = withoutPrefix(link.getAttribute("href"));
   if (url.origin !== location.origin || url.hash || url.pathname.startsWith("/api/")) return;
   event.preventDefault();
-  navigate(url);
+  navigate(url.pathname + url.search);
 });

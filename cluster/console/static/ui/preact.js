@@ -5,7 +5,16 @@ import { useLayoutEffect, useState } from "../vendor/preact-hooks.js";
 
 export { Fragment, render } from "../vendor/preact.js";
 export * from "../vendor/preact-hooks.js";
-export const html = htm.bind(h);
+
+/** The path under which a proxy serves the console, such as "/ottla", or "". All other code uses paths without it. */
+export const PREFIX = new URL("../..", import.meta.url).pathname.slice(0, -1);
+
+/** Makes elements from a template. It adds the prefix to the paths of links and images. */
+export const html = htm.bind((type, props, ...children) => {
+  const name = type === "a" ? "href" : type === "img" ? "src" : "";
+  const isPath = name && props?.[name]?.startsWith?.("/");
+  return h(type, isPath ? { ...props, [name]: PREFIX + props[name] } : props, ...children);
+});
 
 /** A value that components can watch with `useStore`. */
 export class Store {

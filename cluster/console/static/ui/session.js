@@ -1,7 +1,7 @@
 // The user's session and rights, and the move to another node when this one no longer answers.
 import { request, useRequest } from "./api.js";
-import { navigate, withQuery } from "./location.js";
-import { Store, useStore } from "./preact.js";
+import { currentUrl, navigate, withQuery } from "./location.js";
+import { PREFIX, Store, useStore } from "./preact.js";
 
 const PROBE_MS = 1000;
 const RIGHTS_MS = 10_000;
@@ -11,7 +11,7 @@ export const session = new Store(null);
 
 /** The fragment with which another node has sent the user here. It is removed from the URL at once. */
 export const arrival = new URLSearchParams(location.hash.slice(1));
-if (arrival.has("from")) navigate(location.pathname + location.search, { replace: true });
+if (arrival.has("from")) navigate(currentUrl.value.pathname + location.search, { replace: true });
 
 /** Returns the response of GET /session. */
 export function useSession() {
@@ -39,7 +39,7 @@ async function probe(origin, timeoutMs = PROBE_MS) {
 }
 
 /** Shows the same view on another node that answers. Returns false if there is none. */
-export async function moveToOtherNode({ avoid = session.value.node_id, url = location.pathname + location.search, probeMs } = {}) {
+export async function moveToOtherNode({ avoid = session.value.node_id, url = currentUrl.value.pathname + location.search, probeMs } = {}) {
   const { node_id, nodes, handover } = session.value;
   const others = nodes.filter((each) => each.node_id !== avoid && each.node_id !== node_id && each.url);
   for (const fenced of [false, true]) {
@@ -55,6 +55,6 @@ export async function moveToOtherNode({ avoid = session.value.node_id, url = loc
 
 /** Moves to another node unless this one is only slow. status: the HTTP status with which it has refused, or 0. */
 export async function leaveLostNode(status) {
-  const isAlive = status !== 503 && (await probe(location.origin).catch(() => null));
+  const isAlive = status !== 503 && (await probe(location.origin + PREFIX).catch(() => null));
   if (!isAlive) await moveToOtherNode();
 }

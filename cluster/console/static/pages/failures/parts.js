@@ -1,7 +1,7 @@
 // What the pages of retries and of dead letters have in common.
 import { Notice, Page, Prose, Search } from "../../ui/components.js";
 import { number, plural, sentence } from "../../ui/format.js";
-import { path, recordUrl, useQuery, withQuery } from "../../ui/location.js";
+import { currentUrl, path, recordUrl, useQuery, withQuery } from "../../ui/location.js";
 import { html, useEffect, useState } from "../../ui/preact.js";
 import { visible } from "../../ui/record.js";
 
@@ -12,7 +12,7 @@ export const shortName = (exception) => exception.split(".").at(-1);
 
 /** Returns the address of this page with other parameters. */
 export function changedUrl(changes) {
-  return withQuery(location.pathname, { ...Object.fromEntries(new URLSearchParams(location.search)), ...changes });
+  return withQuery(currentUrl.value.pathname, { ...Object.fromEntries(new URLSearchParams(location.search)), ...changes });
 }
 
 /** Returns the filter in the URL, after the user has paused typing. */
@@ -46,7 +46,7 @@ export function describeCount(count, filter) {
 /** The frame of the page for one group. */
 export function GroupFailuresPage({ group, kind, other, actions, children }) {
   const links = html`<a href=${path`/groups/${group}`}>The group</a> · <a href=${withQuery(other.href, { group })}>${other.label}</a>`;
-  return html`<${Page} title="${kind} of ${group}" parent=${{ label: kind, href: location.pathname }} subtitle=${links} actions=${actions}>${children}<//>`;
+  return html`<${Page} title="${kind} of ${group}" parent=${{ label: kind, href: currentUrl.value.pathname }} subtitle=${links} actions=${actions}>${children}<//>`;
 }
 
 /** list: a response with the counts of topics and exceptions. */
