@@ -20,6 +20,7 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
+from ottla.cluster.security.authentication.sessions import EXPIRED
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -151,6 +152,9 @@ class _CancellableStream:
                 raise
         finally:
             self._limit = None
+
+    def expire_session(self) -> None:
+        self.end_session(EXPIRED)
 
     def end_session(self, reason: str) -> None:
         if self._limit is not None:

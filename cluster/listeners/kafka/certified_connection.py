@@ -3,23 +3,24 @@
 import asyncio
 
 from ottla.certificates.errors import CertificateError
-from ottla.cluster.listeners.kafka.connection import KafkaConnection, ListenerContext
+from ottla.cluster.listeners.kafka.connection import ListenerContext
+from ottla.cluster.listeners.kafka.session_connection import SessionConnection
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.authenticator import CERTIFICATE
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.tls.tls_transport import client_certificate
 
 
-class CertifiedConnection(KafkaConnection):
+class CertifiedConnection(SessionConnection):
     """Reports the login with a certificate, and closes the connection when that certificate expires."""
 
-    __slots__ = ("_authenticator", "_tls")
+    __slots__ = ("_tls",)
 
     def __init__(self, listener: ListenerContext, security: ListenerSecurity) -> None:
         assert security.tls is not None
         assert security.authenticator is not None
-        super().__init__(listener)
-        self._tls, self._authenticator = security.tls, security.authenticator
+        super().__init__(listener, security.authenticator)
+        self._tls = security.tls
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, and begin a session if the client has presented a certificate."""
@@ -33,17 +34,4 @@ class CertifiedConnection(KafkaConnection):
             self.end_session(str(error))
             return
         self._authenticator.report_login(self.caller, CERTIFICATE)
-        self._authenticator.sessions.open_session(
-            self, Login(client.principal, expires_ms=int(client.expires_s * 1000))
-        )
-
-    def connection_lost(self, exc: Exception | None) -> None:
-        """Forget the session."""
-        self._authenticator.sessions.forget_session(self)
-        super().connection_lost(exc)
-
-    def end_session(self, reason: str) -> None:
-        """Close the connection at once: not even a waiting Fetch may be answered."""
-        self._authenticator.report_ended_session(self.caller, reason)
-        if self._transport is not None:
-            self._transport.abort()
+        self._open_session(Login(client.principal, expires_ms=int(client.expires_s * 1000)))

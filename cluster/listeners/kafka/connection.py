@@ -165,6 +165,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Whether the connection is closed."""
         return self._transport is None
 
+    @property
+    def session_expired(self) -> bool:
+        """Return False: a connection without a login has no session."""
+        return False
+
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, or refuse it."""
         self._transport = cast("asyncio.Transport", transport)

@@ -30,6 +30,10 @@ class Connection(Protocol):
     def gone(self) -> bool:
         """Whether the connection is closed."""
 
+    @property
+    def session_expired(self) -> bool:
+        """Whether the client's login has expired since its request began."""
+
     def close_connection(self) -> None:
         """Close the connection."""
 

@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
-from ottla.cluster.listeners.kafka.connection import KafkaConnection, ListenerContext, OrderedResponseSlot
+from ottla.cluster.listeners.kafka.connection import ListenerContext, OrderedResponseSlot
 from ottla.cluster.listeners.kafka.request import answer_bytes, read
+from ottla.cluster.listeners.kafka.session_connection import SASL_KEYS, SessionConnection
 from ottla.cluster.security.authentication.authenticator import Authenticator
 from ottla.cluster.security.authentication.errors import (
     IllegalSaslStateError,
@@ -26,7 +27,6 @@ from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest, SaslHandsha
 
 log = get_logger("kafka")
 
-SASL_KEYS = (ApiKey.SASL_HANDSHAKE.to_bytes(2), ApiKey.SASL_AUTHENTICATE.to_bytes(2))
 QUEUED_BEFORE_LOGIN_MAX = 16
 READ_BEFORE_LOGIN_BYTES = 1024
 """A full buffer could contain 50,000 frames, and cutting them would block the event loop."""
@@ -53,14 +53,13 @@ class PendingLogins:
         self._connections.discard_item(connection.host, connection)
 
 
-class SaslConnection(KafkaConnection):
-    """Runs the logins of one connection, and closes it when one fails or when its session ends."""
+class SaslConnection(SessionConnection):
+    """Runs the logins of one connection, and closes it when one fails."""
 
-    __slots__ = ("_authenticator", "_deadline", "_exchange", "_pending", "_state", "_token_error")
+    __slots__ = ("_deadline", "_exchange", "_pending", "_state", "_token_error")
 
     def __init__(self, listener: ListenerContext, authenticator: Authenticator, pending: PendingLogins) -> None:
-        super().__init__(listener)
-        self._authenticator = authenticator
+        super().__init__(listener, authenticator)
         self._pending = pending
         self._state = SaslState(authenticator.settings.mechanisms)
         self._exchange: SaslExchange | None = None
@@ -79,18 +78,12 @@ class SaslConnection(KafkaConnection):
         """Forget the login and the session."""
         self._state.phase = SaslPhase.ENDED
         self._end_login()
-        self._authenticator.sessions.forget_session(self)
         super().connection_lost(exc)
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for the next bytes; a short one before the login."""
         buffer = super().get_buffer(_sizehint)
         return buffer if self._state.principal else buffer[:READ_BEFORE_LOGIN_BYTES]
-
-    def end_session(self, reason: str) -> None:
-        """Close the connection at once: not even a waiting Fetch may be answered."""
-        self._authenticator.report_ended_session(self.caller, reason)
-        self._abort()
 
     def abort_login(self, reason: str) -> None:
         """Close a connection whose login is not complete."""
@@ -112,8 +105,11 @@ class SaslConnection(KafkaConnection):
     def _abort(self) -> None:
         self._state.phase = SaslPhase.ENDED
         self._end_login()
-        if self._transport is not None:
-            self._transport.abort()
+        super()._abort()
+
+    def _is_idle(self) -> bool:
+        """A login that has begun has its own deadline."""
+        return self._deadline is None and super()._is_idle()
 
     def _set_deadline(self) -> None:
         if self._deadline is None:
@@ -242,7 +238,7 @@ class SaslConnection(KafkaConnection):
         self._end_login()
         self._frames.limit_frames(self._listener.max_request_bytes)
         authenticator.report_login(self.caller, state.mechanism)
-        return step.reply, authenticator.sessions.open_session(self, step.login, authenticator.settings.session_ms)
+        return step.reply, self._open_session(step.login, authenticator.settings.session_ms)
 
     async def _next_step(self, message: bytes) -> SaslStep:
         self._state.continue_login()

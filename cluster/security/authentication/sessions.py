@@ -7,12 +7,18 @@ from typing import Protocol
 from ottla.clock import Clock
 from ottla.cluster.security.authentication.login import Login
 
+EXPIRED = "the session has expired"
+
 
 class SessionHolder(Protocol):
     """A connection or stream that outlives the check of its credential."""
 
+    def expire_session(self) -> None:
+        """Accept no more requests until a new login. This must neither block nor raise."""
+        ...
+
     def end_session(self, reason: str) -> None:
-        """Stop serving the client. This must neither block nor raise."""
+        """Stop serving the client at once. This must neither block nor raise."""
         ...
 
 
@@ -34,7 +40,7 @@ class OpenSessions:
         timer = None
         if lifetime_ms:
             loop = asyncio.get_running_loop()
-            timer = loop.call_later(lifetime_ms / 1000, self._end, holder, "the session has expired")
+            timer = loop.call_later(lifetime_ms / 1000, self._expire, holder)
         self._sessions[holder] = login.user, timer
         if login.user:
             self._by_user.setdefault(login.user, {})[holder] = None
@@ -54,8 +60,9 @@ class OpenSessions:
         """End the sessions of all other stored users."""
         for user in [each for each in self._by_user if each not in users]:
             for holder in tuple(self._by_user[user]):
-                self._end(holder, "the user was deleted")
+                self.forget_session(holder)
+                holder.end_session("the user was deleted")
 
-    def _end(self, holder: SessionHolder, reason: str) -> None:
+    def _expire(self, holder: SessionHolder) -> None:
         self.forget_session(holder)
-        holder.end_session(reason)
+        holder.expire_session()

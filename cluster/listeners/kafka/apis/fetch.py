@@ -173,6 +173,9 @@ class KafkaFetch:
                 self._racks.near(request.rack_id, client.caller.listener) if request.rack_id else None,
             ),
         )
+        if client.connection is not None and client.connection.session_expired:
+            # The records may have been appended after the expiry. The client gets them after its next login.
+            found = await map_in_pieces(found, lambda fetched: fetched._replace(batches=EMPTY))
         results |= zip((key for key, _ in known), await map_in_pieces(found, _fetched), strict=True)
         read = await collect_in_pieces(zip(asked, found, strict=True))
         return await collect_in_pieces((key, results[key]) for key, _ in partitions), read

@@ -90,10 +90,8 @@ class SaslLab(LoginsLab):
         apis |= dict([api(HeartbeatRequest, self._heartbeat)])
         self.dispatcher = ApiDispatcher(self.handlers, self.handlers, apis, self.metadata, self.handlers)
 
-    async def _heartbeat(self, client: Client, request: HeartbeatRequest) -> HeartbeatResponse:
+    async def _heartbeat(self, client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
         self.served.append(client.caller.principal)
-        if request.group_id == "waits":
-            await asyncio.Event().wait()
         return HeartbeatResponse()
 
     async def connect(self, host: str = "127.0.0.1") -> Wire:
@@ -220,7 +218,7 @@ def test_silent_connections_of_one_address_do_not_keep_others_out() -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize("client", ["idle", "busy", "waiting", "version 0"])
+@pytest.mark.parametrize("client", ["idle", "busy", "version 0"])
 def test_an_expired_session_is_closed(client: str) -> None:
     """KAFKA-9190, KAFKA-9241."""
 
@@ -235,7 +233,7 @@ def test_an_expired_session_is_closed(client: str) -> None:
                 assert (await wire.log_in()).session_lifetime_ms == 50
             with suppress(asyncio.IncompleteReadError, ConnectionError):
                 while client != "idle":
-                    await wire.work("waits" if client == "waiting" else "g")
+                    await wire.work()
             assert await wire.rest() == b""
             assert [each["event"] for each in await lab.audited()] == ["login", "session_ended"]
 
