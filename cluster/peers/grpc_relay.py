@@ -51,8 +51,13 @@ def relayed_connections_max() -> int:
 class GrpcRelay:
     """Owns the port of one listener and its connections."""
 
-    def __init__(self, endpoint: Endpoint, security: SocketSecurity) -> None:
-        """Bind the port; connections are refused until `start_relay`. Raises ListenerError."""
+    def __init__(self, endpoint: Endpoint, security: SocketSecurity, login_timeout_s: float | None = None) -> None:
+        """Bind the port; connections are refused until `start_relay`. Raises ListenerError.
+
+        login_timeout_s: a connection without a login or a certificate is closed after this time; None for never.
+        """
+        self._login_timeout_s = login_timeout_s
+        self._login_deadlines: dict[RelayedConnection, asyncio.TimerHandle] = {}
         self._endpoint = endpoint
         self.listening = ListeningPort(endpoint, security)
         self._folder = "" if HAS_ABSTRACT_SOCKETS else tempfile.mkdtemp(prefix="ottla-")
@@ -121,15 +126,29 @@ class GrpcRelay:
         self._connections[connection.name] = connection
         if not connection.certificate:
             self._pending.add_item(connection.address, connection)
+            if self._login_timeout_s is not None:
+                loop = asyncio.get_running_loop()
+                self._login_deadlines[connection] = loop.call_later(self._login_timeout_s, self._time_out, connection)
         return inner
 
+    def _time_out(self, connection: "RelayedConnection") -> None:
+        """Health checks need no login and end like this, too, so it is no reason for a warning."""
+        reason = f"no login within {self._login_timeout_s:g} s (sasl.server.login.timeout.ms)"
+        self._log_refusal(connection, reason, logging.INFO)
+        connection.abort_connection()
+
     def note_login(self, connection: "RelayedConnection") -> None:
-        """Keep a connection even if the listener is full."""
+        """Keep a connection even if the listener is full, and after the login timeout."""
+        self._end_pending(connection)
+
+    def _end_pending(self, connection: "RelayedConnection") -> None:
         self._pending.discard_item(connection.address, connection)
+        if (deadline := self._login_deadlines.pop(connection, None)) is not None:
+            deadline.cancel()
 
     def forget_connection(self, connection: "RelayedConnection") -> None:
         """Stop serving the calls of a connection. Call it before its socket closes, which frees the socket's name."""
-        self._pending.discard_item(connection.address, connection)
+        self._end_pending(connection)
         self._connections.pop(connection.name, None)
 
     def _new_socket_name(self) -> str:
@@ -151,9 +170,9 @@ class GrpcRelay:
             raise
         return inner
 
-    def _log_refusal(self, connection: "RelayedConnection", reason: str) -> None:
+    def _log_refusal(self, connection: "RelayedConnection", reason: str, level: int = logging.WARNING) -> None:
         listener = self._endpoint.name
-        self._lines.write(logging.WARNING, "connection closed", listener=listener, peer=connection.host, reason=reason)
+        self._lines.write(level, "connection closed", listener=listener, peer=connection.host, reason=reason)
 
 
 def _grpc_address(socket_name: str) -> str:

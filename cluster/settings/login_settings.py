@@ -28,7 +28,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         ),
     ] = 32 << 10
     sasl_server_login_timeout_ms: Annotated[
-        int, Meta(ge=10, description="A Kafka client that has not logged in after this time is disconnected.")
+        int, Meta(ge=10, description="A Kafka or gRPC client without a login after this time is disconnected.")
     ] = 10_000
     connections_max_reauth_ms: Annotated[
         int,

@@ -1,7 +1,7 @@
 """Answers the requests to `/api/v1/`: checks their origin, their login and their limits, and sends their results."""
 
 from collections.abc import Mapping
-from contextlib import aclosing
+from contextlib import AbstractContextManager, aclosing, nullcontext
 
 from ottla.cluster.console.routes import PREFIX, ApiRequest, Download, client_of
 from ottla.cluster.console.site.browser_policy import DATA_HEADERS, refuse_other_sites
@@ -27,7 +27,6 @@ COMPRESSED_BYTES_MIN = 2 << 10
 REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX = 160, 64
 """These include the streams."""
 STREAMS_MAX, STREAMS_PER_CLIENT_MAX = 96, 32
-LOGINS_MAX, LOGINS_PER_CLIENT_MAX = 32, 8
 
 
 class ConsoleApi:
@@ -43,7 +42,6 @@ class ConsoleApi:
         self._calls = calls
         self._requests = RequestSlots("requests of the console", REQUESTS_MAX, REQUESTS_PER_CLIENT_MAX)
         self._streams = RequestSlots("streams of the console", STREAMS_MAX, STREAMS_PER_CLIENT_MAX)
-        self._logins = RequestSlots("logins to the console", LOGINS_MAX, LOGINS_PER_CLIENT_MAX)
 
     async def answer_api(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         """Return the response, or None if it was streamed. Raises HttpPeerError, OSError."""
@@ -62,7 +60,8 @@ class ConsoleApi:
     async def _admit(self, request: HttpRequest, sender: HttpPeer, visitor: ConsoleVisitor) -> HttpResponse | None:
         if (request.method, request.path) == ("POST", SESSION_PATH):
             body = await _read_body(request, sender, LOGIN_BYTES_MAX)
-            slot = self._logins.hold_slot(visitor.caller.host)
+            # The node's LoginLimiter bounds logins, and keeps room for addresses that do not fail.
+            slot: AbstractContextManager[None] = nullcontext()
         else:
             caller = await visitor.identify_caller()
             if self._parts.config.console_read_only and request.method != "GET" and request.path != SESSION_PATH:

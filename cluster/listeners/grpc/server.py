@@ -87,7 +87,8 @@ class GrpcListener:
         self.security = security or ListenerSecurity()
         self._relay: GrpcRelay | None = None
         if self.security.requires_login or self.security.tls is not None:
-            self._relay = GrpcRelay(endpoint, self.security)
+            timeout_s = self.security.sasl.login_timeout_ms / 1000 if self.security.protocol.uses_sasl else None
+            self._relay = GrpcRelay(endpoint, self.security, timeout_s)
             self._server = self._relay.create_grpc_server(OPTIONS)
             self.port = self._relay.listening.number
         else:

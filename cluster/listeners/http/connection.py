@@ -10,6 +10,7 @@ from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
+from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.node_log import get_logger
@@ -42,6 +43,7 @@ class HttpConnection:
         self._site = site
         self._budget = budget
         host = (writer.get_extra_info("peername") or ("",))[0]
+        self.address = limited_address(host)
         self._caller = Caller(certified_principal(writer.transport), host, "", listener)
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._sender: HttpPeer | None = None

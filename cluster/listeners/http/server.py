@@ -1,6 +1,7 @@
 """The HTTP listener: accepts connections and closes idle ones when there are too many."""
 
 import asyncio
+from collections import Counter
 from typing import TYPE_CHECKING
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
@@ -72,13 +73,14 @@ class HttpListener:
             writer.close()
 
     def _has_room(self) -> bool:
-        """Return whether there is room for a new connection. At the limit, the idle connection with the fewest requests
-        is closed for it: idle connections must not block health checks.
+        """Return whether there is room for a new connection. At the limit, the address with the most idle connections
+        loses the one with the fewest requests: idle connections must not block health checks or other addresses.
         """
         if len(self._exchanges) < CONNECTIONS_MAX:
             return True
         silent = [exchange for exchange in self._exchanges if not exchange.asked]
         if not silent:
             return False
-        self._exchanges.pop(min(silent, key=lambda exchange: exchange.answers)).abort()
+        shares = Counter(exchange.address for exchange in silent)
+        self._exchanges.pop(min(silent, key=lambda exchange: (-shares[exchange.address], exchange.answers))).abort()
         return True

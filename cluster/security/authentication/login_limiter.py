@@ -9,6 +9,8 @@ from ottla.cluster.security.authentication.errors import LoginFailedError, Login
 from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
 
 WAITING_MAX = 1024
+RESERVED_FOR_FIRST = 256
+"""These places are only for addresses without a waiting login, so that a few addresses cannot take all."""
 WAITING_OF_ADDRESS_MAX = 256
 SHARE_OF_FAILING = 16
 """Addresses that have used up their budget get one sixteenth of both limits, so that others still find room."""
@@ -42,7 +44,8 @@ class LoginLimiter:
         address = limited_address(host)
         queue = self._queues.get(address) or _AddressQueue()
         share = SHARE_OF_FAILING if self._budget.wait_s(address, self._clock.now_s()) else 1
-        if share * queue.length >= WAITING_OF_ADDRESS_MAX or share * self._waiting >= WAITING_MAX:
+        waiting_max = WAITING_MAX - RESERVED_FOR_FIRST if queue.length else WAITING_MAX
+        if share * queue.length >= WAITING_OF_ADDRESS_MAX or share * self._waiting >= waiting_max:
             raise LoginUnavailableError(TOO_MANY)
         self._queues[address] = queue
         queue.length += 1

@@ -10,6 +10,7 @@ import h11
 import pytest
 
 from ottla.cluster.console.site import api, operations
+from ottla.cluster.console.site.visitor import ConsoleVisitor
 from ottla.cluster.listeners.http import connection, peer, server
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site
@@ -89,6 +90,23 @@ def test_a_long_response_is_compressed() -> None:
             console.routes.text = "abc" * 100_000
             answer = await clients.ask(TEXT, {"Accept-Encoding": "br, gzip"})
             assert json.loads(gzip.decompress(answer.body)) == {"text": console.routes.text}
+
+    asyncio.run(run())
+
+
+def test_waiting_logins_do_not_keep_another_from_its_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        checked: asyncio.Queue[str] = asyncio.Queue(100)
+
+        async def check_slowly(_visitor: ConsoleVisitor, user: str, _password: str) -> None:
+            checked.put_nowait(user)
+            await asyncio.Event().wait()
+
+        monkeypatch.setattr(ConsoleVisitor, "log_in_with_password", check_slowly)
+        async with served_site() as (clients, _):
+            for user in ["guesser"] * 40 + ["admin"]:
+                await clients.begin("/api/v1/session", JSON, "POST", json.dumps({"user": user}).encode())
+                assert await checked.get() == user
 
     asyncio.run(run())
 

@@ -195,6 +195,25 @@ def test_many_silent_connections_do_not_block_probes(monkeypatch: pytest.MonkeyP
     asyncio.run(with_listener(use))
 
 
+def test_the_connections_of_one_address_do_not_push_out_a_new_one_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
+
+    async def ask(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(b"GET /page HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        assert b"200 OK" in await reader.readuntil(b"\r\n\r\n")
+
+    async def use(port: int) -> None:
+        connections = [await asyncio.open_connection("127.0.0.1", port, local_addr=("127.0.0.2", 0))]
+        for _ in range(5):
+            connections.append(await asyncio.open_connection("127.0.0.1", port))
+            await ask(*connections[-1])
+        await ask(*connections[0])
+        for _, writer in connections:
+            writer.close()
+
+    asyncio.run(with_listener(use))
+
+
 def test_a_connection_is_not_closed_while_it_is_served(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 1)
     here, go_on = asyncio.Event(), asyncio.Event()

@@ -165,3 +165,24 @@ def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypat
     with pytest.raises(grpc.aio.AbortError):
         asyncio.run(logins.AnonymousHealth(Mock())._watch(None, context))
     assert context.abort.call_args.args[0] is grpc.StatusCode.UNIMPLEMENTED
+
+
+def test_addresses_that_fill_the_queue_leave_room_for_another() -> None:
+    """A node whose checks are slow has such a queue for good: no address fails often enough to be slowed down."""
+
+    async def run() -> None:
+        lab, checks_end = LoginsLab(SaslSettings(("PLAIN",))), asyncio.Event()
+
+        async def wait_for_a_check(host: str) -> None:
+            with suppress(LoginUnavailableError):
+                async with lab.authenticator.login_attempt(ANYBODY._replace(host=host), "PLAIN"):
+                    await checks_end.wait()
+
+        async with asyncio.TaskGroup() as tasks:
+            for number in range(2000):
+                tasks.create_task(wait_for_a_check(f"10.0.1.{number % 20}"))
+            await asyncio.sleep(1)
+            assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
+            checks_end.set()
+
+    simulate(run())

@@ -29,6 +29,7 @@ from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from tests.certificates import client_context, new_certificates
+from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
 from tests.cluster.security.tls.test_tls_listeners import HOST, LOOPS, REQUIRED, secured, until
 from tests.timeouts import LIMIT_S
 
@@ -186,6 +187,35 @@ def test_one_address_without_a_login_cannot_hold_all_connections(certs: Certific
             assert first in kept == set(relay._connections)
             await channels[0].close()
             await until(lambda: len(relay._connections) == 2)
+
+    asyncio.run(run())
+
+
+def test_a_connection_without_a_login_ends_after_the_login_timeout(certs: CertificateFolder) -> None:
+    async def run() -> None:
+        settings = "listener.security.protocol.map=GRPC:SASL_SSL", "listener.name.grpc.ssl.client.auth=requested"
+        security = secured(certs, "GRPC", *settings)
+        security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
+        security.authenticator = LoginsLab(security.sasl).authenticator
+        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+        async with (
+            serving(security) as relay,
+            channel_to(relay, ca, anna) as certified,
+            channel_to(relay, ca) as logged_in,
+            channel_to(relay, ca) as refused,
+        ):
+            await certified.channel_ready()
+            stub: Any = admin_pb2_grpc.AdminServiceStub(logged_in)
+            login = [("authorization", basic("bob", "bob-secret"))]
+            await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), metadata=login)
+            kept = set(relay._connections)
+            assert len(kept) == 2
+            assert await caller_on(refused) == "UNAUTHENTICATED"
+            (deadline,) = relay._login_deadlines.values()
+            assert deadline.when() > asyncio.get_running_loop().time() + LIMIT_S
+            deadline._run()
+            assert set(relay._connections) == kept
+            await refused.wait_for_state_change(grpc.ChannelConnectivity.READY)
 
     asyncio.run(run())
 
