@@ -12,6 +12,7 @@ from uuid import UUID
 
 from ottla.wire.errors import WireError
 from ottla.wire.primitives import (
+    decode_string,
     read_bytes,
     read_compact_bytes,
     read_uvarint,
@@ -47,8 +48,6 @@ def decode(message: type[M], version: int, flexible: bool, data: memoryview) -> 
         found, _ = reader_of(message, version, flexible)(data, 0)
     except (struct.error, IndexError):
         raise WireError(f"{message.__name__} v{version} is cut off after {len(data)} bytes") from None
-    except UnicodeDecodeError as error:
-        raise WireError(f"{message.__name__} v{version}: {error}") from None
     assert isinstance(found, message)
     return found
 
@@ -156,7 +155,7 @@ def _item_reader(field: Field, version: int, flexible: bool, nullable: bool) -> 
             if not nullable:
                 raise WireError(f"{field.name} is null")
             return None, position
-        return (str(found, "utf-8") if narrow else bytes(found)), position
+        return (decode_string(found) if narrow else bytes(found)), position
 
     return read
 

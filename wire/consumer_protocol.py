@@ -85,7 +85,7 @@ def read(kind: type[M], data: bytes) -> M:
     version = version_of(data)
     try:
         found, _ = reader_of(kind, version, False)(memoryview(data), _VERSION.size)
-    except (struct.error, IndexError, UnicodeDecodeError, WireError) as error:
+    except (struct.error, IndexError, WireError) as error:
         raise WireError(f"{len(data)} bytes are not a {kind.__name__}: {error}") from None
     assert isinstance(found, kind)
     return found

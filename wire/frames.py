@@ -19,7 +19,17 @@ TRUST = 16
 class FrameAssembler:
     """The receiving side of one connection. `scratch` is shared; `max_bytes` is the maximum size of a frame."""
 
-    __slots__ = ("_filled", "_frame", "_head", "_length", "_max_bytes", "_scratch", "_setting")
+    __slots__ = (
+        "_filled",
+        "_frame",
+        "_head",
+        "_kept",
+        "_length",
+        "_max_bytes",
+        "_scratch",
+        "_setting",
+        "_truncate_up_to",
+    )
 
     def __init__(self, scratch: bytearray, max_bytes: int) -> None:
         self._scratch = scratch
@@ -28,9 +38,15 @@ class FrameAssembler:
         self._frame: bytearray | None = None
         self._filled = 0
         self._length = 0
+        self._kept = 0
 
-    def limit_frames(self, max_bytes: int, setting: str = "socket.request.max.bytes") -> None:
-        """Set the maximum size of later frames. setting: its name, for errors."""
+    def limit_frames(self, max_bytes: int, setting: str = "socket.request.max.bytes", truncate_up_to: int = 0) -> None:
+        """Set the maximum size of later frames. setting: its name, for errors.
+
+        truncate_up_to: a longer frame up to this size is received, so that it can be answered with an error. Only its
+        beginning is returned, which is still longer than `max_bytes`.
+        """
+        self._truncate_up_to = truncate_up_to
         self._max_bytes = max_bytes
         self._setting = setting
 
@@ -43,9 +59,11 @@ class FrameAssembler:
         """Return the buffer into which the next data must be received."""
         if self._frame is None:
             return memoryview(self._scratch)
+        if self._filled >= self._kept:
+            return memoryview(self._scratch)[: self._length - self._filled]
         if self._filled == len(self._frame):
             # Allocate a new buffer: a caller may still have a view of the old one, which therefore cannot grow.
-            grown = bytearray(min(self._length, TRUST * self._filled))
+            grown = bytearray(min(self._kept, TRUST * self._filled))
             grown[: self._filled] = self._frame
             self._frame = grown
         return memoryview(self._frame)[self._filled :]
@@ -67,7 +85,7 @@ class FrameAssembler:
         self._head = b""
         while end - position >= _LENGTH.size:
             (length,) = _LENGTH.unpack_from(data, position)
-            if not 0 < length <= self._max_bytes:
+            if not (0 < length <= self._max_bytes or 0 < length <= self._truncate_up_to):
                 raise WireError(self._describe_bad_frame(data[position : position + 4], length))
             position += _LENGTH.size
             if end - position < length:
@@ -80,7 +98,8 @@ class FrameAssembler:
 
     def _begin(self, part: memoryview, length: int) -> None:
         have = len(part)
-        frame = bytearray(min(length, max(FIRST_BYTES, TRUST * have)))
+        self._kept = min(length, max(self._max_bytes + 1, have))
+        frame = bytearray(min(self._kept, max(FIRST_BYTES, TRUST * have)))
         frame[:have] = part
         self._frame, self._filled, self._length = frame, have, length
 

@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.errors import WireError
-from ottla.wire.primitives import read_bytes, read_uvarint
+from ottla.wire.primitives import decode_string, read_bytes, read_uvarint
 
 _START = struct.Struct(">hhi")
 _CORRELATION = struct.Struct(">i")
@@ -41,11 +41,9 @@ def decode_request_header(frame: memoryview, *, flexible: bool) -> RequestHeader
         client, position = read_bytes(frame, _START.size, narrow=True)
         if flexible:
             position = skip_tagged(frame, position)
-        name = "" if client is None else str(client, "utf-8")
+        name = "" if client is None else decode_string(client)
     except (struct.error, IndexError):
         raise WireError("a request header is cut off") from None
-    except UnicodeDecodeError:
-        raise WireError("a client id is not UTF-8") from None
     return RequestHeader(key, version, correlation_id, name, position)
 
 

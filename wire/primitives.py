@@ -10,6 +10,7 @@ from ottla.wire.errors import WireError
 _INT16 = struct.Struct(">h")
 _INT32 = struct.Struct(">i")
 UVARINT_BYTES = 5
+STRING_BYTES_MAX = 0x7FFF
 
 
 def read_uvarint(data: memoryview, position: int) -> tuple[int, int]:
@@ -66,6 +67,20 @@ def _read_sized(data: memoryview, position: int, size: int) -> tuple[memoryview 
     if end > len(data):
         raise WireError(f"a length of {size} where {len(data) - position} bytes are left")
     return data[position:end], end
+
+
+def decode_string(data: memoryview) -> str:
+    """Return the text of a string field. As in Kafka, bytes that are not UTF-8 become U+FFFD.
+
+    Raises WireError if the text is then too long to be written into a response.
+    """
+    try:
+        return str(data, "utf-8")
+    except UnicodeDecodeError:
+        text = str(data, "utf-8", "replace")
+    if len(text.encode()) > STRING_BYTES_MAX:
+        raise WireError(f"a string of {len(data)} bytes is not UTF-8, and too long with replacement characters")
+    return text
 
 
 def write_bytes(out: bytearray, value: bytes | None, narrow: bool) -> None:

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ottla.wire.errors import WireError
 from ottla.wire.headers import skip_tagged
 from ottla.wire.primitives import (
+    decode_string,
     read_bytes,
     read_compact_bytes,
     read_uvarint,
@@ -75,14 +76,12 @@ def decode_produce(data: memoryview, version: int) -> ProduceRequest:
         return _decode(data, version >= FLEXIBLE)
     except (struct.error, IndexError):
         raise WireError(f"Produce v{version} is cut off after {len(data)} bytes") from None
-    except UnicodeDecodeError:
-        raise WireError(f"Produce v{version}: a name is not UTF-8") from None
 
 
 def _decode(data: memoryview, flexible: bool) -> ProduceRequest:
     read = read_compact_bytes if flexible else read_bytes
     raw, position = read(data, 0, True)
-    transactional_id = None if raw is None else str(raw, "utf-8")
+    transactional_id = None if raw is None else decode_string(raw)
     acks, timeout_ms = _ACKS_TIMEOUT.unpack_from(data, position)
     topics, position = _count(data, position + _ACKS_TIMEOUT.size, flexible)
     partitions = []
@@ -90,7 +89,7 @@ def _decode(data: memoryview, flexible: bool) -> ProduceRequest:
         name, position = read(data, position, True)
         if name is None:
             raise WireError("Produce has a topic without a name")
-        topic = str(name, "utf-8")
+        topic = decode_string(name)
         count, position = _count(data, position, flexible)
         for _ in range(count):
             (index,) = _INT32.unpack_from(data, position)

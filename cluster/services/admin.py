@@ -136,8 +136,12 @@ class AdminService:
                 f"the ACLs have changed while node {self._node_id} had no contact with the controller: try again"
             )
 
-    async def change(self, caller: Caller, request: ControllerRequest, time_left_s: float | None) -> Reply:
+    async def change(
+        self, caller: Caller, request: ControllerRequest, time_left_s: float | None, *, quota_may_refuse: bool = True
+    ) -> Reply:
         """Return when the change is committed and visible on this node. The listeners have authorized it.
+
+        quota_may_refuse: False if the client does not know that error, so that its listener only throttles it.
 
         Raises AuthorizationError for an internal topic, ThrottlingQuotaExceededError, and the errors of the controller.
         """
@@ -149,7 +153,7 @@ class AdminService:
             self._authorize_internal_topics(caller, request)
             await self.confirm_acls(_max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.none:
-                self._quotas.take_mutations(caller, self._mutations(request))
+                self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
         for part in split_request(request):
             done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.

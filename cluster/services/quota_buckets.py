@@ -137,15 +137,15 @@ class ClientQuotas:
         finally:
             self.charge_request_time(caller, timer.busy_s)
 
-    def take_mutations(self, caller: Caller, partitions: int) -> None:
+    def take_mutations(self, caller: Caller, partitions: int, *, may_refuse: bool) -> None:
         """Count partitions that are about to be created or deleted. As in Kafka, one request may exceed the quota.
 
-        Raises ThrottlingQuotaExceededError if earlier requests have exceeded it.
+        Raises ThrottlingQuotaExceededError if earlier requests have exceeded it, and `may_refuse` is set.
         """
         if not partitions:
             return
         wait_s = self.throttle_s(caller, CONTROLLER_MUTATION_RATE)
-        if wait_s:
+        if wait_s and may_refuse:
             raise ThrottlingQuotaExceededError(caller, CONTROLLER_MUTATION_RATE, wait_s)
         self.charge_quota(caller, CONTROLLER_MUTATION_RATE, partitions)
 

@@ -37,6 +37,15 @@ def test_a_large_frame_is_received_in_place() -> None:
     assert feed(assembler, packed(frame, b"next"), 50_000) == [frame, b"next"]
 
 
+@given(st.integers(1, 2000), st.integers(1, 700))
+def test_a_frame_above_the_limit_can_be_truncated_instead_of_refused(size: int, portion: int) -> None:
+    assembler, frame = FrameAssembler(bytearray(512), 1), (bytes(range(250)) * 8)[:size]
+    assembler.limit_frames(600, truncate_up_to=2000)
+    assert feed(assembler, packed(frame, b"next"), portion) == [frame[:601], b"next"]
+    with pytest.raises(WireError):
+        feed(assembler, packed(bytes(2001)), portion)
+
+
 def test_memory_depends_on_the_received_bytes_and_not_on_the_announced_length() -> None:
     assembler = FrameAssembler(bytearray(SCRATCH_BYTES), 1 << 30)
     feed(assembler, (1 << 29).to_bytes(4, "big") + b"x", 5)

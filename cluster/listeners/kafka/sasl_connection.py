@@ -30,6 +30,9 @@ log = get_logger("kafka")
 QUEUED_BEFORE_LOGIN_MAX = 16
 READ_BEFORE_LOGIN_BYTES = 1024
 """A full buffer could contain 50,000 frames, and cutting them would block the event loop."""
+OVERSIZED_MESSAGE_MAX_BYTES = 2 << 20
+"""A SASL message that is too long gets an error up to this size. Above it, the connection is only closed."""
+FRAME_SETTING = "sasl.server.max.receive.size"
 INVALID_TOKEN = b'{"status":"invalid_token"}'
 
 
@@ -65,7 +68,7 @@ class SaslConnection(SessionConnection):
         self._exchange: SaslExchange | None = None
         self._token_error: InvalidTokenError | None = None
         self._deadline: asyncio.TimerHandle | None = None
-        self._frames.limit_frames(authenticator.settings.max_frame_bytes, "sasl.server.max.receive.size")
+        self._frames.limit_frames(authenticator.settings.max_frame_bytes, FRAME_SETTING)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, and limit the time for its login."""
@@ -136,8 +139,6 @@ class SaslConnection(SessionConnection):
         elif phase is SaslPhase.RAW_MESSAGES:
             self._begin_step(self._raw_message(bytes(frame)), ApiKey.SASL_AUTHENTICATE)
         elif phase is not SaslPhase.ENDED:
-            if len(frame) > self._authenticator.settings.max_frame_bytes:
-                raise WireError(f"a request of {len(frame)} bytes during a login; see sasl.server.max.receive.size")
             header = self._listener.dispatcher.header(frame)
             self._client(header)
             # A repeated poll would not pass through this method.
@@ -145,7 +146,9 @@ class SaslConnection(SessionConnection):
             self._dispatch_login_request(header, frame)
 
     def _dispatch_login_request(self, header: RequestHeader, frame: memoryview) -> None:
-        if header.api_key == ApiKey.SASL_HANDSHAKE:
+        if len(frame) > self._authenticator.settings.max_frame_bytes:
+            self._begin_step(self._refuse_long_request(header), ApiKey.SASL_AUTHENTICATE)
+        elif header.api_key == ApiKey.SASL_HANDSHAKE:
             self._begin_step(self._handshake(header, frame), header.api_key)
         elif header.api_key == ApiKey.SASL_AUTHENTICATE:
             self._begin_step(self._authenticate(header, frame), header.api_key)
@@ -187,6 +190,16 @@ class SaslConnection(SessionConnection):
             self._state.phase = SaslPhase.ENDED
         return ()
 
+    async def _refuse_long_request(self, header: RequestHeader) -> Sequence[Buffer]:
+        error = LoginFailedError(
+            f"Authentication failed: the request has more than {self._authenticator.settings.max_frame_bytes} bytes: "
+            f"use a shorter token, or raise {FRAME_SETTING}"
+        )
+        await self._fail(error)
+        if header.api_key != ApiKey.SASL_AUTHENTICATE:
+            return ()
+        return [answer_bytes(SaslAuthenticateResponse(error_code=error.code, error_message=str(error)), header)]
+
     async def _handshake(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
         request = await read(SaslHandshakeRequest, header, frame)
         code = 0
@@ -198,6 +211,9 @@ class SaslConnection(SessionConnection):
         else:
             self._exchange = self._authenticator.new_exchange(request.mechanism)
             self._set_deadline()
+            if self._state.phase is SaslPhase.AUTHENTICATE and not self._state.principal:
+                max_bytes = self._authenticator.settings.max_frame_bytes
+                self._frames.limit_frames(max_bytes, FRAME_SETTING, truncate_up_to=OVERSIZED_MESSAGE_MAX_BYTES)
         response = SaslHandshakeResponse(error_code=code, mechanisms=self._authenticator.settings.mechanisms)
         return [answer_bytes(response, header)]
 

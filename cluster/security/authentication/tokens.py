@@ -18,7 +18,8 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 
 ALGORITHMS = ("RS256", "ES256")
-TOKEN_BYTES_MAX = 32 << 10
+TOKEN_BYTES_MAX = 1 << 20
+"""The highest value of sasl.server.max.receive.size, which is the limit that clients meet."""
 SUBJECT_LENGTH_MAX = 255
 RSA_BITS_MIN = 2048
 KEYS_MAX = 100
@@ -41,13 +42,13 @@ class _KeySetDocument(msgspec.Struct):
     keys: list[dict[str, Any]]
 
 
-class _LongHeaderRegistry(JWSRegistry):
-    """Accepts headers with a certificate chain, which some providers send."""
+class _LongTokenRegistry(JWSRegistry):
+    """Accepts headers with a certificate chain, and claims with many groups, which some providers send."""
 
-    max_header_length = TOKEN_BYTES_MAX
+    max_header_length = max_payload_length = TOKEN_BYTES_MAX
 
 
-_REGISTRY = _LongHeaderRegistry(algorithms=ALGORITHMS, strict_check_header=False)
+_REGISTRY = _LongTokenRegistry(algorithms=ALGORITHMS, strict_check_header=False)
 
 
 def parse_key_set(document: bytes) -> dict[str, SigningKey]:
@@ -119,7 +120,8 @@ def _check_claims(claims: dict[str, Any], settings: TokenSettings, wall_ms: int)
         aud={"essential": True, "values": list(settings.audiences)},
     )
     try:
-        required.validate(claims)
+        # Like Kafka, ignore the time of issue: only nbf makes a token valid later (RFC 7519, section 4.1.6).
+        required.validate({name: value for name, value in claims.items() if name != "iat"})
     except ExpiredTokenError:
         raise InvalidTokenError("it has expired") from None
     except ClaimError as error:

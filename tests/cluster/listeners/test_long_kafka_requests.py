@@ -84,7 +84,7 @@ def test_a_large_request_yields_to_other_tasks(members: int, turns: list[str]) -
 class Refuses:
     """A stub for all services. It never suspends, so it gives no other task a turn."""
 
-    async def change(self, _caller: object, _request: object, _seconds: float) -> object:
+    async def change(self, _caller: object, _request: object, _seconds: float, **_options: bool) -> object:
         raise InvalidRequestError("no")
 
     async def delete(self, _caller: object, _group_id: str) -> None:

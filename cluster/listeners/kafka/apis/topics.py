@@ -7,12 +7,11 @@ from uuid import UUID
 from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.apis.config_entries import KAFKA_SOURCE
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError, shortened
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import NIL_ID, ConfigResource, ResourceType
-from ottla.kraft.metadata.replies import CreatedTopic, TopicsCreated, TopicsDeleted
+from ottla.kraft.metadata.replies import CreatedTopic, Reply, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.wire.messages.create_partitions import (
     CreatePartitionsRequest,
@@ -35,6 +34,8 @@ from ottla.wire.messages.delete_topics import (
 )
 
 DELETE_BY_ID = 6
+QUOTA_ERROR_FROM = {CreateTopics: 6, DeleteTopics: 5, CreatePartitions: 3}
+"""The first versions that know THROTTLING_QUOTA_EXCEEDED. Older ones are carried out and throttled (KIP-599)."""
 
 
 class KafkaTopics:
@@ -42,6 +43,12 @@ class KafkaTopics:
 
     def __init__(self, admin: AdminService) -> None:
         self._admin = admin
+
+    async def _change(
+        self, client: Client, change: CreateTopics | DeleteTopics | CreatePartitions, timeout_ms: int
+    ) -> Reply:
+        may_refuse = client.api_version >= QUOTA_ERROR_FROM[type(change)]
+        return await self._admin.change(client.caller, change, max(timeout_ms, 1) / 1000, quota_may_refuse=may_refuse)
 
     async def create(self, client: Client, request: CreateTopicsRequest) -> CreateTopicsResponse:
         """Answer CreateTopics. As in Kafka, names that occur twice are refused; the other topics are created."""
@@ -61,17 +68,17 @@ class KafkaTopics:
             refused[each.name] = CreatableTopicResult(name=each.name, error_code=code, error_message=shortened(message))
         results = list(refused.values())
         if wanted:
-            results += await self._create(client.caller, wanted, request)
+            results += await self._create(client, wanted, request)
         return CreateTopicsResponse(topics=tuple(results))
 
     async def _create(
-        self, caller: Caller, wanted: Sequence[CreatableTopic], request: CreateTopicsRequest
+        self, client: Client, wanted: Sequence[CreatableTopic], request: CreateTopicsRequest
     ) -> list[CreatableTopicResult]:
         change = CreateTopics(
             topics=tuple(await map_in_pieces(wanted, _new_topic)), validate_only=request.validate_only
         )
         try:
-            reply = await self._admin.change(caller, change, _seconds(request.timeout_ms))
+            reply = await self._change(client, change, request.timeout_ms)
         except OttlaError as error:
             return [
                 CreatableTopicResult(name=each.name, error_code=error.code, error_message=str(error)) for each in wanted
@@ -114,7 +121,7 @@ class KafkaTopics:
         names, results = await self._resolve(states, yield_budget)
         results += refused
         if names:
-            results += await self._delete(client.caller, names, _seconds(request.timeout_ms))
+            results += await self._delete(client, names, request.timeout_ms)
         return DeleteTopicsResponse(responses=tuple(results))
 
     async def _resolve(
@@ -141,10 +148,10 @@ class KafkaTopics:
                 )
         return list(dict.fromkeys(names)), unknown
 
-    async def _delete(self, caller: Caller, names: Sequence[str], seconds: float) -> list[DeletableTopicResult]:
+    async def _delete(self, client: Client, names: Sequence[str], timeout_ms: int) -> list[DeletableTopicResult]:
         ids = {name: found.topic_id for name, found in self._admin.image.topics_by_name.items()}
         try:
-            reply = await self._admin.change(caller, DeleteTopics(names=tuple(names)), seconds)
+            reply = await self._change(client, DeleteTopics(names=tuple(names)), timeout_ms)
         except OttlaError as error:
             code, message = error.code, str(error)
             return await map_in_pieces(names, lambda name: _not_deleted(name, code, message, ids.get(name)))
@@ -166,7 +173,7 @@ class KafkaTopics:
         yield_budget = YieldBudget()
         for each in request.topics:
             await yield_budget.pause()
-            refusal = await self._enlarge(client.caller, each, request)
+            refusal = await self._enlarge(client, each, request)
             results.append(
                 CreatePartitionsTopicResult(
                     name=each.name,
@@ -177,7 +184,7 @@ class KafkaTopics:
         return CreatePartitionsResponse(results=tuple(results))
 
     async def _enlarge(
-        self, caller: Caller, wanted: CreatePartitionsTopic, request: CreatePartitionsRequest
+        self, client: Client, wanted: CreatePartitionsTopic, request: CreatePartitionsRequest
     ) -> Refusal | None:
         change = CreatePartitions(
             topic=wanted.name,
@@ -185,7 +192,7 @@ class KafkaTopics:
             assignments=tuple(each.broker_ids for each in wanted.assignments or ()),
             validate_only=request.validate_only,
         )
-        return await refusal_of(lambda: self._admin.change(caller, change, _seconds(request.timeout_ms)))
+        return await refusal_of(lambda: self._change(client, change, request.timeout_ms))
 
 
 async def refusal_of(work: Callable[[], object]) -> Refusal | None:
@@ -250,7 +257,3 @@ def _new_topic(wanted: CreatableTopic) -> NewTopic:
         assignments=tuple(each.broker_ids for each in ordered),
         configs={each.name: each.value for each in wanted.configs if each.value is not None},
     )
-
-
-def _seconds(timeout_ms: int) -> float:
-    return max(timeout_ms, 1) / 1000

@@ -187,6 +187,23 @@ def test_invalid_frames_are_closed_after_the_delay() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.parametrize("size", [QUICK.max_frame_bytes, 500_000])
+@pytest.mark.parametrize("is_logged_in", [False, True])
+def test_a_sasl_message_that_is_too_long_gets_an_error_that_names_the_setting(size: int, is_logged_in: bool) -> None:
+    async def run() -> None:
+        async with sasl_lab() as lab:
+            wire = await lab.connect()
+            if is_logged_in:
+                await wire.log_in()
+            refusal = await wire.log_in(bytes(size))
+            assert refusal.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
+            assert "32768 bytes" in (refusal.error_message or "")
+            assert "sasl.server.max.receive.size" in (refusal.error_message or "")
+            assert await wire.rest() == b""
+
+    asyncio.run(run())
+
+
 def test_requests_may_be_large_after_the_login() -> None:
     async def run() -> None:
         async with sasl_lab(QUICK._replace(max_frame_bytes=1024)) as lab:

@@ -99,7 +99,6 @@ INVALID: dict[str, tuple[Any, str]] = {
     "exp is NaN": (lambda: token(float("nan")), "exp"),
     "exp is infinite": (lambda: token(float("inf")), "exp"),
     "not valid yet": (lambda: token(LATER, nbf=NOW_S + 31), "nbf"),
-    "issued in the future": (lambda: token(LATER, iat=NOW_S + 31), "iat"),
     "other audience": (lambda: token(LATER, aud=["shop"]), "aud"),
     "longer audience": (lambda: token(LATER, aud=f"{AUDIENCE}-test"), "aud"),
     "no audience": (lambda: token(LATER, aud=None), "aud"),
@@ -115,7 +114,7 @@ INVALID: dict[str, tuple[Any, str]] = {
     "deep payload": (lambda: signed(HEADER, b"[" * 20_000, "ec"), "encoding"),
     "deep header": (lambda: with_part(0, segment(b'{"x":' + b"[" * 20_000)), "header"),
     "encrypted": (lambda: f"{token(LATER)}.a.b", "not a signed JWT"),
-    "too long": (lambda: token(LATER, filler="x" * 30_000), "not a signed JWT"),
+    "too long": (lambda: token(LATER, filler="x" * 800_000), "not a signed JWT"),
     "empty": (lambda: "", "not a signed JWT"),
 }
 
@@ -132,6 +131,8 @@ def test_valid_tokens_name_their_subject_and_their_end(keys: dict[str, SigningKe
         token(LATER),
         token(LATER, "rsa", {"typ": "at+jwt", "nonce": "n", "x5c": ["A" * 2000]}),
         token(LATER, aud=["shop", "second"], nbf=NOW_S + 30),
+        token(LATER, iat=NOW_S + 60),
+        token(LATER, filler="x" * 200_000),
     ):
         assert validate_token(valid, keys, SETTINGS, NOW_S * 1000) == Login("User:tina", "", (LATER + 30) * 1000)
     by_client = SETTINGS._replace(subject_claim="client_id")

@@ -18,8 +18,10 @@ from ottla.lab.loop import simulate
 from ottla.v1 import admin_pb2, log_pb2, messaging_pb2
 from ottla.wire.messages import alter_user_scram_credentials as scram
 from ottla.wire.messages.create_acls import AclCreation, CreateAclsRequest
+from ottla.wire.messages.create_partitions import CreatePartitionsRequest, CreatePartitionsTopic
 from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
 from ottla.wire.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
+from ottla.wire.messages.delete_topics import DeleteTopicsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from ottla.wire.messages.metadata import MetadataRequest
@@ -156,6 +158,29 @@ def test_the_mutation_rate_refuses_changes_until_the_earlier_ones_are_paid_for()
             assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             await asyncio.sleep(20)
             assert not (await node.call("DeleteTopics", deletion)).topics[0].HasField("error")
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("is_old", [True, False], ids=["before KIP-599", "KIP-599"])
+def test_the_mutation_rate_only_throttles_versions_that_do_not_know_its_error(is_old: bool) -> None:
+    def creation(name: str) -> CreateTopicsRequest:
+        return CreateTopicsRequest(topics=(CreatableTopic(name=name, num_partitions=3, replication_factor=1),))
+
+    async def run() -> None:
+        async with secured_node() as node:
+            await set_quota(node, "controller_mutation_rate", 0.1)
+            await node.ask(creation("a"))
+            growth = CreatePartitionsRequest(
+                topics=(CreatePartitionsTopic(name="a", count=4, assignments=None),), timeout_ms=5000
+            )
+            created = await node.ask(creation("b"), 6 - is_old)
+            grown = await node.ask(growth, 3 - is_old)
+            deleted = await node.ask(DeleteTopicsRequest(topic_names=("a",), timeout_ms=5000), 5 - is_old)
+            codes = {result.error_code for result in (*created.topics, *grown.results, *deleted.responses)}
+            assert codes == {ErrorCode.NONE if is_old else ErrorCode.THROTTLING_QUOTA_EXCEEDED}
+            throttles_s = [round(response.throttle_time_ms / 1000) for response in (created, grown, deleted)]
+            assert throttles_s == ([50, 60, 100] if is_old else [20, 20, 20])
 
     simulate(run())
 
