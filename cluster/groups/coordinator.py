@@ -12,7 +12,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError
-from ottla.cluster.groups.mixed.groups import GroupTable, check_name
+from ottla.cluster.groups.mixed.groups import GroupTable
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
@@ -141,7 +141,6 @@ class Coordinator:
 
     def delete_group(self, group_id: str) -> GroupStep:
         """Delete a group without members, and its offsets. It disappears when the deletion is committed."""
-        check_name(group_id)
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
         positions = self.offsets.of(group_id)

@@ -35,7 +35,8 @@ class ClosedError(Exception):
 class Target:
     """A client of the cluster under test. `topic` and `name` never return the same name twice."""
 
-    def __init__(self, bootstrap: str, run: str) -> None:
+    def __init__(self, bootstrap: str, run: str, timeout_s: float = LIMIT_S) -> None:
+        self._timeout_s = timeout_s
         self.bootstrap = bootstrap
         self._run = run
         self._numbers = itertools.count(1)
@@ -56,7 +57,7 @@ class Target:
         where = address or self._first()
         connection = self._connections.get(where)
         if connection is None:
-            connection = self._connections[where] = socket.create_connection(where, LIMIT_S)
+            connection = self._connections[where] = socket.create_connection(where, self._timeout_s)
         try:
             connection.sendall(LENGTH.pack(len(data)) + data)
             (size,) = LENGTH.unpack(_receive(connection, LENGTH.size))
@@ -70,10 +71,12 @@ class Target:
         host, port = self.bootstrap.split(",")[0].split(":")
         return host, int(port)
 
-    def call(self, request: Request, version: int, node: tuple[str, int] | None = None) -> Any:
+    def call(
+        self, request: Request, version: int, node: tuple[str, int] | None = None, client_id: bytes | None = CLIENT
+    ) -> Any:
         """Send a request and return its response. Raises ClosedError."""
         flexible = version >= request.FLEXIBLE
-        head = HEAD.pack(request.API_KEY, version, 7, len(CLIENT)) + CLIENT
+        head = HEAD.pack(request.API_KEY, version, 7, -1 if client_id is None else len(client_id)) + (client_id or b"")
         body = encode(request, version, flexible)
         answer = self.exchange(head + (b"\0" if flexible else b"") + body, node)
         response = _response_of(type(request))

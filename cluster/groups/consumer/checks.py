@@ -66,7 +66,8 @@ def _check_first(request: ConsumerGroupHeartbeatRequest) -> None:
         raise InvalidGroupRequestError("the first heartbeat must contain the rebalance timeout")
     if request.topic_partitions is None or request.topic_partitions:
         raise InvalidGroupRequestError("a joining member must send an empty list of partitions")
-    if not request.subscribed_topic_names and not request.subscribed_topic_regex:
+    # An empty list is a subscription: Java's client sends it if a pattern matches no topic yet.
+    if request.subscribed_topic_names is None and request.subscribed_topic_regex is None:
         raise InvalidGroupRequestError("the first heartbeat must contain a subscription")
 
 

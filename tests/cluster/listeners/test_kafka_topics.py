@@ -1,11 +1,18 @@
-"""Topic responses that the Kafka listener gives without the controller."""
+"""Responses about topics that the Kafka listener gives without the controller."""
 
 import asyncio
 from typing import Any, cast
 
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.errors import ErrorCode
+from ottla.lab.loop import simulate
+from ottla.wire.messages.alter_partition_reassignments import (
+    AlterPartitionReassignmentsRequest,
+    ReassignablePartition,
+    ReassignableTopic,
+)
 from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
+from tests.cluster.security.authorization.secured import EVERYTHING, secured_node
 
 COUNT = 2000
 
@@ -34,3 +41,17 @@ def test_duplicate_names_are_found_in_one_pass() -> None:
     assert set(codes.values()) == {ErrorCode.INVALID_PARTITIONS}
     assert len(codes) == COUNT - 1
     assert _Name.compared < 20 * COUNT
+
+
+def test_a_reassignment_can_forbid_a_change_of_the_replication_factor() -> None:
+    """KIP-860. Without the check, the controller would refuse the unknown broker 2 with another code."""
+
+    async def run() -> None:
+        async with secured_node() as node:
+            await node.set_acls(EVERYTHING)
+            for replicas, code in (((1,), ErrorCode.NONE), ((1, 2), ErrorCode.INVALID_REPLICATION_FACTOR)):
+                topic = ReassignableTopic(name="orders", partitions=(ReassignablePartition(replicas=replicas),))
+                request = AlterPartitionReassignmentsRequest(topics=(topic,), allow_replication_factor_change=False)
+                assert (await node.ask(request)).responses[0].partitions[0].error_code == code
+
+    simulate(run())

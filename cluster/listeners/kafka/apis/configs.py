@@ -73,7 +73,7 @@ class KafkaConfigs:
             result.error_code, result.error_message = error.code, str(error)
             return result
         keys = wanted.configuration_keys
-        result.configs = tuple(each for each in entries if keys is None or each.name in keys)
+        result.configs = tuple(each for each in entries if not keys or each.name in keys)
         return result
 
     def _entries(
@@ -97,6 +97,8 @@ class KafkaConfigs:
 
     def _replacing_change(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
         values = {each.name: each.value for each in wanted if each.value is not None}
+        if len(values) < len(wanted):
+            raise InvalidRequestError(f"a key of {resource.name} is null or occurs twice: leave a key out to unset it")
         now = self._admin.image.config(resource)
         return ConfigChange(resource=resource, set=values, unset=tuple(key for key in now if key not in values))
 

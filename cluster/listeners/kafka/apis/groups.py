@@ -14,6 +14,7 @@ from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
+MANY_MEMBERS_FROM = 3
 MEMBER_ID_REQUIRED_FROM = 4
 PROTOCOL_MAY_BE_NULL_FROM = 7
 MEMBER_MAKES_ID_FROM = 1
@@ -83,6 +84,8 @@ class KafkaGroups:
 
     async def leave(self, client: Client, request: LeaveGroupRequest) -> LeaveGroupResponse:
         """Answer LeaveGroup."""
+        if client.api_version < MANY_MEMBERS_FROM and not request.member_id:
+            return LeaveGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
         yield_budget = YieldBudget()
         for member_id in (request.member_id, *(each.member_id for each in request.members)):
             await yield_budget.pause()

@@ -1,13 +1,14 @@
 """Leader elections and reassignments over the Kafka protocol."""
 
 from collections.abc import Iterable, Mapping
+from itertools import chain
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
-from ottla.kraft.metadata.replies import LeadersElected, ReassignmentsAltered
+from ottla.kraft.metadata.replies import AlteredReassignment, LeadersElected, ReassignmentsAltered
 from ottla.kraft.metadata.requests import AlterPartitionReassignments as Alter
 from ottla.kraft.metadata.requests import ElectLeaders, Reassignment
 from ottla.wire.messages.alter_partition_reassignments import (
@@ -76,31 +77,53 @@ class KafkaLeadership:
         self, client: Client, request: AlterPartitionReassignmentsRequest
     ) -> AlterPartitionReassignmentsResponse:
         """Answer AlterPartitionReassignments (KIP-455); null replicas cancel a reassignment."""
-        wanted = Alter(
-            reassignments=await collect_in_pieces(
-                Reassignment(topic=topic.name, partition=each.partition_index, replicas=each.replicas or ())
-                for topic in request.topics
-                for each in topic.partitions
-            )
-        )
+        accepted: list[Reassignment] = []
+        refused: list[AlteredReassignment] = []
+        yield_budget = YieldBudget()
+        for topic in request.topics:
+            for partition in topic.partitions:
+                await yield_budget.pause()
+                index, replicas = partition.partition_index, partition.replicas
+                refusal = self._check_replicas(topic.name, index, replicas, request.allow_replication_factor_change)
+                if refusal is None:
+                    accepted.append(Reassignment(topic=topic.name, partition=index, replicas=replicas or ()))
+                else:
+                    refused.append(AlteredReassignment(topic=topic.name, partition=index, refusal=refusal))
+        wanted = Alter(reassignments=tuple(accepted))
         try:
             reply = await self._admin.change(client.caller, wanted, request.timeout_ms / 1000)
         except OttlaError as error:
             return AlterPartitionReassignmentsResponse(error_code=error.code, error_message=str(error))
         assert isinstance(reply, ReassignmentsAltered), reply
         topics: dict[str, list[ReassignablePartitionResponse]] = {}
-        yield_budget = YieldBudget()
-        for each in reply.partitions:
+        for each in chain(reply.partitions, refused):
             await yield_budget.pause()
             code, message = _outcome(each.refusal)
             topics.setdefault(each.topic, []).append(
                 ReassignablePartitionResponse(partition_index=each.partition, error_code=code, error_message=message)
             )
         return AlterPartitionReassignmentsResponse(
+            allow_replication_factor_change=request.allow_replication_factor_change,
             responses=await collect_in_pieces(
-                ReassignableTopicResponse(name=topic, partitions=tuple(found)) for topic, found in topics.items()
-            )
+                ReassignableTopicResponse(name=name, partitions=tuple(found)) for name, found in topics.items()
+            ),
         )
+
+    def _check_replicas(
+        self, topic: str, index: int, replicas: tuple[int, ...] | None, may_resize: bool
+    ) -> Refusal | None:
+        """Check rules that only the Kafka protocol has (KIP-860). For the controller, no replicas mean to cancel."""
+        if replicas == ():
+            message = f"the new replicas of {topic}-{index} are empty; send null to cancel a reassignment"
+            return Refusal(ErrorCode.INVALID_REPLICA_ASSIGNMENT, message)
+        known = self._admin.image.topic(topic)
+        if may_resize or replicas is None or known is None or index not in known.partitions:
+            return None
+        count = len(known.partitions[index].target_replicas)
+        if len(replicas) == count:
+            return None
+        message = f"{topic}-{index} has {count} replicas, not {len(replicas)}, and the request forbids a change"
+        return Refusal(ErrorCode.INVALID_REPLICATION_FACTOR, message)
 
     async def list_reassignments(
         self, _client: Client, request: ListPartitionReassignmentsRequest

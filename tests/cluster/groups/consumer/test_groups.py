@@ -364,7 +364,6 @@ def test_the_most_requested_assignor_is_chosen() -> None:
         {"rebalance_timeout_ms": -1},
         {"owned": None},
         {"owned": all_of(t=1)},
-        {"subscribed_topic_names": ()},
         {"subscribed_topic_names": None},
     ],
 )
