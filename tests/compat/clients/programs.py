@@ -119,10 +119,15 @@ def java(pom: Path, folder: Path) -> list[str]:
 
 def _quix(folder: Path) -> list[str]:
     """Quix Streams gets its own environment, because it needs another librdkafka version than the one we test."""
+    return python_with("quix", folder, QUIX)
+
+
+def python_with(module: str, folder: Path, *packages: str) -> list[str]:
+    """Install packages into a new environment, and return the command for a Python program that runs in it."""
     subprocess.run([sys.executable, "-m", "venv", folder], check=True, timeout=BUILD_S)
     interpreter = str(folder / "bin" / "python")
-    fetch([interpreter, "-m", "pip", "install", "--quiet", QUIX], folder)
-    return [interpreter, "-W", "ignore", "-m", "tests.compat.clients.python.quix"]
+    fetch([interpreter, "-m", "pip", "install", "--quiet", *packages], folder)
+    return [interpreter, "-W", "ignore", "-m", f"tests.compat.clients.python.{module}"]
 
 
 BUILDERS: Mapping[str, Callable[[Path], list[str]]] = {

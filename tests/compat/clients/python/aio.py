@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, ConsumerRecord, TopicPartition
-from aiokafka.admin import AIOKafkaAdminClient, NewTopic, RecordsToDelete
+from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 from aiokafka.admin.config_resource import ConfigResource, ConfigResourceType
 from aiokafka.errors import MessageSizeTooLargeError
 
@@ -204,6 +204,8 @@ class Program:
             same([each.offset for each in offsets.values()], [10])
 
     async def delete_records(self) -> None:
+        from aiokafka.admin import RecordsToDelete  # Old releases lack it, and run the other checks.
+
         topic = await self.topic("shortened")
         where = TopicPartition(topic, 0)
         await self.send(topic, records())

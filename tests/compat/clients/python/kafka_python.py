@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
-from kafka.admin import ConfigResource, OffsetSpec
+from kafka.admin import ConfigResource
 from kafka.errors import MessageSizeTooLargeError
 
 from tests.compat.clients.python.checks import (
@@ -167,6 +167,8 @@ class Program:
             consumer.close()
 
     def list_offsets(self) -> None:
+        from kafka.admin import OffsetSpec  # Old releases lack it, and run the other checks.
+
         topic = self.topic("offsets")
         self.send(topic, records())
         where = TopicPartition(topic, 0)
