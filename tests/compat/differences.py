@@ -24,10 +24,6 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         ["NOT_ENOUGH_REPLICAS", -1],
         "an unfamiliar producer is taken when it sends again: what it sent before may still be on its way",
     ),
-    "produce: a sequence that wraps": (
-        [["NOT_ENOUGH_REPLICAS", -1], ["NONE", 0], ["NONE", 1]],
-        "as above; the scenario begins at the highest sequence",
-    ),
     "fetch: from a follower": (
         _changed("fetch: from a follower", (2, ["NONE", ["OFFSET_NOT_AVAILABLE", -1, -1, False]])),
         "a follower cannot tell a reader that is ahead of it from one that is lost: the leader can",

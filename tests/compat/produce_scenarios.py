@@ -185,7 +185,9 @@ def sequence_wraps(target: Target) -> Any:
     answers = []
     for sequence, count in ((last - 1, 2), (0, 1), (1, 1)):
         data = batch(*[b"v"] * count, producer_id=me, producer_epoch=0, base_sequence=sequence)
-        answers.append(send(target, topic, data))
+        answer = send(target, topic, data)
+        # Ottla accepts the first batch of an unknown producer at the second attempt, unless its sequence is 0.
+        answers.append(send(target, topic, data) if sequence == last - 1 and answer[0] != "NONE" else answer)
     return answers
 
 
