@@ -23,8 +23,7 @@ def test_the_last_of_three_nodes_is_not_ready_within_two_sessions() -> None:
         assert _reason(last, "listeners")
         last.opened()
         await until(lambda: not last.reason, 20, "readiness")
-        members = cluster.brokers()[0].driver.status
-        await until(lambda: sum(each.voter for each in members().members) == 3, 20, "three voters")
+        await until(lambda: cluster.is_whole() and cluster.brokers()[2].joiner.enrolled.is_set(), 20, "three voters")
         for node in cluster.nodes[:2]:
             await node.kill()
         await until(lambda: last.reason, 2 * SESSION_S, "the end of readiness")
