@@ -7,12 +7,12 @@ the node's static configuration.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import Annotated, Any, NamedTuple, get_args
 
 import msgspec
 from msgspec import Meta
 
-from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.errors import ConfigurationError, SettingsNotAcceptedError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
 from ottla.cluster.settings.kafka_spellings import converted_value, kafka_variable_warnings, resolve_spellings
 from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
@@ -60,7 +60,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     process_roles: Annotated[
         str,
         Meta(
-            pattern=r"^(broker|broker,controller|controller,broker)$",
+            pattern=r"^(broker|broker, ?controller|controller, ?broker)$",
             description="`broker,controller`: votes in the metadata quorum and serves partitions. `broker`: follows "
             "the metadata log without a vote.",
         ),
@@ -349,8 +349,7 @@ def load(
         except ConfigurationError as error:
             problems.append(str(error))
     if problems:
-        heading = [f"{len(problems)} settings are not accepted:"] if len(problems) > 1 else []
-        raise ConfigurationError("\n  ".join(heading + problems))
+        raise SettingsNotAcceptedError(*problems) if len(problems) > 1 else ConfigurationError(problems[0])
     warnings += kafka_variable_warnings(environment, keys)
     return msgspec.structs.replace(_assemble(values), ignored_keys=tuple(ignored), warnings=tuple(warnings))
 
@@ -393,7 +392,8 @@ def _parse(key: str, setting: GivenSetting) -> Any:
     try:
         return msgspec.convert(value, field.type, strict=False)
     except msgspec.ValidationError as error:
-        raise ConfigurationError(f"{setting.key} = {value!r} (from {setting.origin}): {error}") from None
+        purpose = "".join(f". {meta.description}" for meta in get_args(field.type)[1:] if meta.description)
+        raise ConfigurationError(f"{setting.key} = {value!r} (from {setting.origin}): {error}{purpose}") from None
 
 
 def _assemble(values: Mapping[str, Any]) -> NodeConfig:

@@ -36,6 +36,9 @@ def security_protocols(config: NodeConfig) -> dict[str, SecurityProtocol]:
         name, _, protocol = (each.strip() for each in part.partition(":"))
         if protocol.upper() not in SecurityProtocol.__members__:
             raise ConfigurationError(f"{KEY}: {part!r} is not NAME:{'|'.join(SecurityProtocol.__members__)}")
+        if name == protocol.upper():
+            # Kafka's default maps each protocol to itself. No listener of Ottla can have such a name.
+            continue
         if name not in names:
             raise ConfigurationError(f"{KEY}: {name} is not in listeners, which has {', '.join(names)}")
         if name in found:

@@ -6,6 +6,7 @@ import pytest
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.node_config import known_keys, load
+from ottla.cluster.settings.security_protocols import security_protocols
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, is_ignored, refusal_reason
 from ottla.properties import parse_properties
 
@@ -64,6 +65,20 @@ def test_all_problems_of_all_sources_are_listed(tmp_path: Path) -> None:
         "(from log.roll.hours in --set)",
     ]
     assert [part for line, part in zip(lines, expected, strict=True) if part not in line] == []
+
+
+def test_a_long_list_of_unknown_keys_is_not_shortened() -> None:
+    assert refusal({f"OTTLA_TYPO_{number}": "1" for number in range(100)}).count("unknown key") == 100
+
+
+def test_a_value_that_only_kafka_accepts_is_refused_with_the_reason() -> None:
+    assert "JKS and PKCS12 are not supported" in refusal({}, "ssl.keystore.type=JKS")
+
+
+def test_kafkas_default_protocol_map_is_accepted() -> None:
+    stock = "PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL"
+    protocols = security_protocols(load(None, {}, [f"listener.security.protocol.map={stock}"]))
+    assert protocols == security_protocols(load(None, {}, []))
 
 
 @pytest.mark.parametrize(
