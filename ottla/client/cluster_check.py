@@ -93,19 +93,24 @@ class _Look:
 def _stray_logs(copies: Sequence[StrayLogCopy]) -> list[str]:
     warnings = []
     if whole := [copy.log.topic for copy in copies if not copy.log.truncated]:
-        topics = sorted(set(whole))
+        topics = sorted(set(whole), key=_internal_last)
         warnings.append(
             f"metadata was lost, and the nodes have {len(whole)} stray logs of {_name_list(topics)}: "
             f"`ottla stray-logs list` shows them, `ottla stray-logs restore {topics[0]}` restores records"
         )
     if truncated := [copy.log.topic for copy in copies if copy.log.truncated]:
-        topics = sorted(set(truncated), key=lambda name: (name.startswith("__"), name))
+        topics = sorted(set(truncated), key=_internal_last)
         warnings.append(
             f"records of {_name_list(topics)} that may have been acknowledged were truncated, and are in "
             f"{len(truncated)} stray logs: `ottla stray-logs list` shows them, "
             f"`ottla stray-logs restore {topics[0]} --append` publishes them again"
         )
     return warnings
+
+
+def _internal_last(topic: str) -> tuple[bool, str]:
+    """Sort key. The first topic is the example in a command, and internal topics cannot be restored."""
+    return topic.startswith("__"), topic
 
 
 def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> list[str]:
