@@ -209,9 +209,9 @@ def report_each(results: Sequence[tuple[str, str]], done: str, *, json: bool) ->
         print_json([{"name": name, done: not why, "error": why} for name, why in results])
     for name, why in results:
         if why:
-            echo(f"ottla: {name}: {why}", err=True)
+            echo(as_line(f"ottla: {name}: {why}"), err=True)
         elif not json:
-            echo(f"{done} {name}")
+            echo(as_line(f"{done} {name}"))
     if any(why for _, why in results):
         raise typer.Exit(1)
 

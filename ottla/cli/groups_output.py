@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Any
 
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import as_line, echo
 from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
 from ottla.client.records import TopicPartition
 
@@ -18,7 +18,7 @@ def print_group(facts: GroupFacts, why: list[str], part: str, *, verbose: bool) 
     else:
         _offsets(facts, verbose=verbose)
     for sentence in why:
-        echo(f"{facts.group_id}: {sentence}")
+        echo(as_line(f"{facts.group_id}: {sentence}"))
     echo("")
 
 
@@ -109,7 +109,7 @@ def _reader(member: MemberFacts | None) -> tuple[str, str, str]:
 
 def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
     """Print columns without wrapping, because scripts parse them and member ids are long."""
-    lines = [list(heads), *(["-" if each is None else str(each) for each in row] for row in rows)]
+    lines = [list(heads), *(["-" if each is None else as_line(str(each)) for each in row] for row in rows)]
     widths = [max(len(line[column]) for line in lines) for column in range(len(heads))]
     for line in lines:
         cells = (cell.ljust(width) for cell, width in zip(line, widths, strict=True))

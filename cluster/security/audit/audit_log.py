@@ -1,6 +1,7 @@
 """Collects audit events without ever blocking a request, and writes them in the background."""
 
 import asyncio
+import json
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -151,7 +152,9 @@ class AuditLog:
     def _encoded(self, line: _WaitingLine) -> bytes:
         time = datetime.fromtimestamp(line.wall_ms / 1000, UTC).isoformat(timespec="milliseconds")
         count = {"count": line.count} if line.count > 1 or line.event.event is AuditKind.DROPPED else {}
-        return msgspec.json.encode({"time": time, "node": self._node_id, **msgspec.to_builtins(line.event), **count})
+        fields = {"time": time, "node": self._node_id, **msgspec.to_builtins(line.event), **count}
+        # Only ASCII: administrators print the file, and clients choose names that could control a terminal.
+        return json.dumps(fields, separators=(",", ":")).encode()
 
 
 def _client_of(event: AuditEvent) -> tuple[AuditKind, str, str]:

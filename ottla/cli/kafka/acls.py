@@ -8,7 +8,7 @@ import typer
 
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
 from ottla.cli.security.acl_options import why_never_matching
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import as_line, echo
 from ottla.client.security.acl_roles import CLUSTER_NAME, CONSUMING, PRODUCING, acl_operation
 from ottla.v1 import admin_pb2 as pb
 
@@ -146,7 +146,7 @@ def _print(title: str, acls: Sequence[pb.Acl]) -> None:
         operation = pb.AclOperation.Name(acl.operation).removeprefix("ACL_OPERATION_")
         permission = pb.AclPermission.Name(acl.permission).removeprefix("ACL_PERMISSION_")
         resource = f"ResourcePattern(resourceType={kind}, name={acl.resource_name}, patternType={pattern})"
-        entry = f"\t(principal={acl.principal}, host={acl.host}, operation={operation}, permissionType={permission})"
-        lines.setdefault(resource, {})[entry] = None
+        entry = f"(principal={acl.principal}, host={acl.host}, operation={operation}, permissionType={permission})"
+        lines.setdefault(as_line(resource), {})[f"\t{as_line(entry)}"] = None
     for resource, entries in lines.items():
         echo("\n".join((f"{title} for resource `{resource}`:", *entries, "")))

@@ -10,7 +10,7 @@ import typer
 from ottla.cli.kafka import quotas, scram
 from ottla.cli.kafka.entities import BROKERS, CLIENT_METRICS, GROUPS, TOPICS, Entities, add_options, entities
 from ottla.cli.kafka.options import Parser, one_of, parser, perform
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import as_line, echo
 from ottla.client.security.passwords import MECHANISMS
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ async def _describe(admin: "Admin", wanted: Entities, *, everything: bool) -> in
         found = await admin.configs(_resource(kind, each))
         if each:
             what = "All" if everything else "Dynamic"
-            echo(f"{what} configs for {kind[:-1]} {each} are:")
+            echo(f"{what} configs for {kind[:-1]} {as_line(str(each))} are:")
         else:
             echo(f"Default configs for {kind} in the cluster are:")
         own = OWN_SOURCES[kind] if each else "cluster"

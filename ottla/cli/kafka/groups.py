@@ -9,7 +9,7 @@ import typer
 
 from ottla.cli.groups import STATES, TYPES
 from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
-from ottla.cli.terminal import echo, write_data
+from ottla.cli.terminal import as_line, echo, write_data
 
 SCENARIOS = ("to-earliest", "to-latest", "to-current")
 
@@ -57,7 +57,7 @@ async def _list(listeners: str, asked: argparse.Namespace) -> int:
         found = await admin.groups(_words(asked.state), _words(asked.type))
     if asked.state is None and asked.type is None:
         for each in found:
-            echo(each.group_id)
+            echo(as_line(each.group_id))
         return 0
     heads = ["GROUP"] + ["TYPE"] * (asked.type is not None) + ["STATE"] * (asked.state is not None)
     _columns(
@@ -89,11 +89,11 @@ async def _describe(listeners: str, asked: argparse.Namespace) -> int:
             except BrokerError as error:
                 if error.code != ErrorCode.GROUP_ID_NOT_FOUND:
                     raise
-                echo(f"Error: Consumer group '{name}' does not exist.", err=True)
+                echo(f"Error: Consumer group '{as_line(name)}' does not exist.", err=True)
                 code = 1
                 continue
             if not facts.members:
-                echo(f"\nConsumer group '{name}' has no active members.", err=True)
+                echo(f"\nConsumer group '{as_line(name)}' has no active members.", err=True)
             _show(facts, asked)
     return code
 
@@ -138,7 +138,7 @@ def _show(facts: Any, asked: argparse.Namespace) -> None:
 
 
 def _columns(heads: Sequence[str], rows: Sequence[Sequence[object]]) -> None:
-    lines = [list(heads), *([str(each) for each in row] for row in rows)]
+    lines = [list(heads), *([as_line(str(each)) for each in row] for row in rows)]
     widths = [
         max(10 if head == "PARTITION" else 15, *(len(line[column]) for line in lines))
         for column, head in enumerate(heads)
@@ -158,9 +158,9 @@ async def _delete(listeners: str, asked: argparse.Namespace) -> int:
         for name in asked.group or [each.group_id for each in await admin.groups()]:
             try:
                 await admin.delete_group(name)
-                done.append(f"'{name}'")
+                done.append(f"'{as_line(name)}'")
             except BrokerError as error:
-                failed.append(f"* Group '{name}' could not be deleted due to: {error}")
+                failed.append(as_line(f"* Group '{name}' could not be deleted due to: {error}"))
     if failed:
         echo("\n".join(["Error: Deletion of some consumer groups failed:", *failed]), err=True)
     if done:

@@ -6,7 +6,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING
 
 from ottla.cli.kafka.entities import CLIENTS, IPS, USERS, Entities
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import as_line, echo
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
@@ -29,7 +29,7 @@ async def describe(admin: "Admin", wanted: Entities) -> int:
         else:
             names[KINDS[kind]] = name or None
     for line in sorted(map(line_of, await admin.client_quotas(names, any_of=any_of, strict=True))):
-        echo(line)
+        echo(as_line(line))
     return 0
 
 

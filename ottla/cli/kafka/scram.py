@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from ottla.cli.kafka.entities import USERS, Entities
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import as_line, echo
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, mechanism_name
 from ottla.errors import ErrorCode
@@ -28,7 +28,7 @@ async def describe(admin: "Admin", wanted: Entities) -> None:
         return
     for user in users:
         shown = ", ".join(f"{mechanism_name(it.mechanism)}=iterations={it.iterations}" for it in user.credentials)
-        echo(f"SCRAM credential configs for user-principal '{user.name}' are {shown}")
+        echo(f"SCRAM credential configs for user-principal '{as_line(user.name)}' are {shown}")
 
 
 async def alter(admin: "Admin", wanted: Entities, added: Mapping[str, str], deleted: Sequence[str]) -> int:

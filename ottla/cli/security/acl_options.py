@@ -162,9 +162,12 @@ def _is_client_address(host: str) -> bool:
         address = ip_address(host)
     except ValueError:
         return False
-    if address.version == 4 or "%" in host:
-        return address.version == 4
-    return host in (address.compressed, ":".join(f"{int(part, 16):x}" for part in address.exploded.split(":")))
+    if address.is_unspecified or "%" in host:
+        return False
+    return address.version == 4 or host in (
+        address.compressed,
+        ":".join(f"{int(part, 16):x}" for part in address.exploded.split(":")),
+    )
 
 
 def acl_facts(acl: pb.Acl) -> dict[str, str]:

@@ -60,7 +60,7 @@ class ValueMask:
         if name.endswith(_FAILURE_HEADERS):
             return self.mask_quotation(data.decode(errors="replace")).encode()
         value = text_or_bytes(data)
-        return self._mask_patterns(value.content).encode() if value.format == "text" else data
+        return self._mask_part(value.content, 0).encode() if value.format == "text" else data
 
     def _mask_part(self, part: Any, depth: int) -> Any:
         if depth > DEPTH_MAX or isinstance(part, bytes):

@@ -153,6 +153,7 @@ def test_librdkafka_manages_acls_and_users_and_sees_a_denial(ottla: Ottla, clust
     [
         ("--deny User:eve --operation write --topic t --host 127.0.0.0/8", "single IP addresses"),
         ("--deny User:eve --operation write --topic t --host 2001:DB8::7", "single IP addresses"),
+        ("--deny User:eve --operation write --topic t --host 0.0.0.0", "single IP addresses"),
         ("--deny user:eve --operation write --topic t", "write User:eve"),
         ("--deny User:eve --operation write --topic pay*", "a prefix without *"),
         ("--deny User:eve --operation write --topic * --prefixed", "a prefix without *"),

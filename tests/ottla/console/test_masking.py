@@ -125,3 +125,4 @@ def test_the_rules_apply_to_the_names_of_headers() -> None:
     viewer = RecordViewer(WorkerSettings(masking_rules=[BY_FIELD, BY_PATTERN]))
     record = record_of(b"{}", ("Card-Number", b"\xff5500"), ("card-4111", None), ("trace", b"7"))
     assert viewer.visible_headers(record) == [("Card-Number", b"***"), ("card-***", None), ("trace", b"7")]
+    assert viewer.visible_headers(record_of(b"{}", ("body", b'{"card_number": "x"}'))) == [("body", b"***")]

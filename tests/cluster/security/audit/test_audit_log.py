@@ -5,7 +5,7 @@ import json
 import stat
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -158,3 +158,17 @@ def test_a_flood_of_one_client_does_not_hide_another() -> None:
         assert not audit._of_client
 
     simulate(run())
+
+
+def test_a_name_cannot_control_the_terminal_of_a_reader() -> None:
+    async def run() -> bytes:
+        sink = Mock(write_lines=AsyncMock())
+        audit = AuditLog(7, SetClock(wall=0), sink)
+        async with asyncio.TaskGroup() as tasks:
+            writing = tasks.create_task(audit.run_audit_writer())
+            audit.record_event(denied("e\x9b31m\u202e\x7f"))
+            await asyncio.sleep(5)
+            writing.cancel()
+        return b"".join(sink.write_lines.call_args.args[0])
+
+    assert rb'"e\u009b31m\u202e\u007f"' in simulate(run())
