@@ -60,7 +60,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     process_roles: Annotated[
         str,
         Meta(
-            pattern=r"^(broker|broker, ?controller|controller, ?broker)$",
+            pattern=r"^(broker|broker,controller|controller,broker)$",
             description="`broker,controller`: votes in the metadata quorum and serves partitions. `broker`: follows "
             "the metadata log without a vote.",
         ),

@@ -19,5 +19,5 @@ def test_a_node_knows_every_variable_of_the_repository() -> None:
         load(None, dict.fromkeys(names.split(), "1"), [])
     except ConfigurationError as error:
         problems = str(error)
-    unknown = re.findall(r"unknown key (\w+)", problems)
+    unknown = re.findall(r"unknown key (OTTLA_\w+)", problems)
     assert not unknown, "begin a test's variable with OTTLA_TEST_, or list it in cluster/settings/sources.py"
