@@ -5,7 +5,6 @@ finds the program: in an import, which may wrap it in another error, in a destru
 """
 
 import os
-import signal
 import sys
 
 INTERRUPTED = 130
@@ -21,21 +20,28 @@ def _handle_unraisable(unraisable: "sys.UnraisableHookArgs") -> None:
     sys.__unraisablehook__(unraisable)
 
 
-def main() -> None:
-    """Run the command. Only while it runs is there anything to clean up; before and after, Ctrl-C exits at once."""
+def _run_command() -> None:
+    """Only while the command runs is there anything to clean up; before and after, Ctrl-C exits at once."""
+    import signal
+
     # A shell starts background commands with SIGINT ignored.
     while_running = signal.getsignal(signal.SIGINT)
     otherwise = _exit_interrupted if while_running is signal.default_int_handler else while_running
     signal.signal(signal.SIGINT, otherwise)
-    sys.unraisablehook = _handle_unraisable
     from ottla.cli.main.program import main as run
 
     try:
-        try:
-            signal.signal(signal.SIGINT, while_running)
-            run()
-        finally:
-            signal.signal(signal.SIGINT, otherwise)
+        signal.signal(signal.SIGINT, while_running)
+        run()
+    finally:
+        signal.signal(signal.SIGINT, otherwise)
+
+
+def main() -> None:
+    """Run the command. Nothing is imported before Ctrl-C is handled."""
+    sys.unraisablehook = _handle_unraisable
+    try:
+        _run_command()
     except KeyboardInterrupt:
         _exit_interrupted()
 

@@ -104,8 +104,8 @@ def test_only_probes_and_the_consoles_files_need_no_login(admin: OperationsClien
     answers = ask_api(stranger, NAMES) | ask_pages_and_calls(admin, stranger, NAMES)
     answers |= {LIVE: stranger.ask("GET", "/live?path=/topics"), LOGIN: stranger.ask("POST", "/session", user="admin")}
     assert statuses_except(401, answers) == {"/livez": 200, "/readyz": 200}
-    (page,) = {stranger.ask_listener("GET", each) for each in ("/", "/topics/payroll", "/topics/absent")}
-    assert page.status == 200
+    (page,) = {stranger.ask_listener("GET", each) for each in ("/topics/payroll", "/topics/absent")}
+    assert page.status == stranger.ask_listener("GET", "/").status == 200
 
 
 def test_a_user_without_rights_gets_nothing_and_cannot_tell_hidden_from_missing(admin: OperationsClient) -> None:
