@@ -12,7 +12,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 import msgspec
 from msgspec import Meta
 
-from ottla.cluster.errors import ConfigurationError, SettingsNotAcceptedError
+from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
 from ottla.cluster.settings.kafka_spellings import converted_value, kafka_variable_warnings, resolve_spellings
 from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
@@ -34,6 +34,14 @@ from ottla.secret import Secret
 from ottla.setting_names import intended_key
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
+
+
+class SettingsNotAcceptedError(ConfigurationError):
+    """Lists the problems of several settings. It reaches only the operator, so no problem is left out."""
+
+    def __str__(self) -> str:
+        """Return one line for each argument."""
+        return "\n  ".join([f"{len(self.args)} settings are not accepted:", *self.args])
 
 
 class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
