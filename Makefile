@@ -7,20 +7,17 @@ INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --constraint c
 FILE ?=
 ONLY ?=
 COUNT ?= 1000000
-TIMES ?= 10
 SECONDS ?= 600
 SEED ?=
 SEEDS ?= 50
-PURE := tests/wire tests/records tests/paper tests/kraft tests/cluster/coordination tests/cluster/groups
 # pytest-xdist's workers: one more than there are usable cores, since tests also wait.
 JOBS ?= $(shell expr $$(nproc) + 1)
-# More of pytest's options for `make test` and `make test-all`.
+# More of pytest's options for `make test`.
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker recompiles all tests.
-PYTEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest
-TEST = $(PYTEST) -n $(JOBS) --dist worksteal
+TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
 
-.PHONY: help setup demo day chaos simulate test test-all test-extended test-slow test-compat test-suites test-clients soak fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
 help:            ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -47,29 +44,8 @@ chaos: setup     ## real nodes under faults for five minutes; writes chaos-repor
 simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many, SEED=... for the first
 	@$(BIN)/ottla simulate --seeds $(SEEDS) $(if $(SEED),--seed $(SEED))
 
-test: setup      ## a sample of all tests: 5 minutes on two cores, less on more
-	OTTLA_SOAK=0.1 $(TEST) -m "not slow and not extended" --ignore=tests/tidy $(MORE) tests
-
-test-all: setup  ## all tests: an hour on two cores; tests skip without root or Docker
-	$(MAKE) --no-print-directory test-extended test-slow test-compat
-test-extended: setup
-	$(TEST) -m "not slow" $(MORE) tests
-test-slow: setup
-	$(PYTEST) -n 2 --dist worksteal -m slow --ignore=tests/compat $(MORE) tests
-
-test-compat: setup  ## the last part of test-all: other projects' test suites, clients in other languages
-	@# The suites mostly wait, so they run next to the clients.
-	$(MAKE) --jobs 2 --no-print-directory test-suites test-clients
-test-suites:
-	$(PYTEST) -m slow $(MORE) tests/compat/test_suites.py
-test-clients:
-	$(PYTEST) -m slow --ignore=tests/compat/test_suites.py $(MORE) tests/compat
-
-soak: setup      ## ten times the histories of `make test-all`, for a night; TIMES=... as many
-	OTTLA_SOAK=$(TIMES) $(TEST) -m "not slow" $(PURE) tests/storage tests/simulation
-	$(MAKE) fuzz
-	$(MAKE) mutants
-	$(MAKE) test-slow test-compat
+test: setup      ## the fast tests: 5 minutes on two cores; .ci/run and .ci/nightly run more
+	OTTLA_TEST_SCALE=0.1 $(TEST) --level test --ignore=tests/tidy $(MORE) tests
 
 fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
 	@$(INSTALL) --group fuzz
@@ -90,7 +66,7 @@ check: setup     ## lint, types, import contracts, buf lint, tidy
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	$(BIN)/buf lint
-	$(BIN)/pytest -q tests/tidy
+	$(TEST) -q tests/tidy
 
 proto: setup     ## generate ottla/v1 from proto/
 	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/ottla/v1/*.proto

@@ -1,16 +1,24 @@
-"""Shared test setup: hypothesis settings, and how `.ci/run` avoids running a test twice."""
+"""Shared test setup: fixed random inputs, and the markers `level` and `needs` (docs/testing.md)."""
 
 import gc
+import random
 import signal
-from collections.abc import Generator, Sequence
-from pathlib import Path
+from collections.abc import Generator
 
 import pytest
 from hypothesis import HealthCheck, settings
 
+from tests.needs import SKIP_PREFIX, is_available, skip_without
+from tests.seeds import FIRST_SEED
+from tests.stages import STAGES, stage_of
+
+LEVELS = ("test", "ci", "nightly")
+
 # No deadlines: the duration of an example only shows how busy the machine is.
-settings.register_profile("busy", deadline=None, suppress_health_check=[HealthCheck.too_slow])
-settings.load_profile("busy")
+settings.register_profile(
+    "ottla", deadline=None, suppress_health_check=[HealthCheck.too_slow], derandomize=not FIRST_SEED, print_blob=True
+)
+settings.load_profile("ottla")
 
 # A shell starts background commands with SIGINT ignored. The programs that tests interrupt would inherit that.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -34,30 +42,9 @@ def monkeypatch(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest)
 def pytest_addoption(parser: pytest.Parser) -> None:
     """Add the options that select tests."""
     group = parser.getgroup("ottla's own tests")
-    group.addoption("--nightly", action="store_true", help="also run the tests that are marked `nightly`")
-    group.addoption("--write-passed", type=Path, help="write the names of the tests that pass")
-    group.addoption("--skip-passed", type=Path, help="leave out the tests that this file names")
-
-
-def pytest_configure(config: pytest.Config) -> None:
-    """Only the main process writes the passed tests, because it gets the results of all workers."""
-    if (file := config.getoption("write_passed")) and not hasattr(config, "workerinput"):
-        config.pluginmanager.register(_Passed(file))
-
-
-class _Passed:
-    """Writes down which tests have passed."""
-
-    def __init__(self, file: Path) -> None:
-        self._file = file
-        self._names: list[str] = []
-
-    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
-        if report.when == "call" and report.passed:
-            self._names.append(report.nodeid)
-
-    def pytest_sessionfinish(self) -> None:
-        self._file.write_text("\n".join(self._names), encoding="utf-8")
+    group.addoption("--level", action="append", choices=LEVELS, help="run only the tests of this level; repeatable")
+    group.addoption("--stage", choices=STAGES, help="run only the tests of this stage of .ci/nightly")
+    group.addoption("--require-needs", action="store_true", help="fail instead of skipping if a program is missing")
 
 
 @pytest.hookimpl(wrapper=True)
@@ -73,16 +60,44 @@ def pytest_collection() -> Generator[None, object, object]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Deselect nightly tests, and those that have passed. A `sampled` test ran only a sample, so it runs again."""
-    if not config.getoption("nightly"):
-        _deselect(config, items, [item for item in items if item.get_closest_marker("nightly")])
-    if file := config.getoption("skip_passed"):
-        passed = set(file.read_text(encoding="utf-8").splitlines())
-        done = [each for each in items if each.nodeid in passed and each.get_closest_marker("sampled") is None]
-        _deselect(config, items, done)
+    """Apply `--level` and `--stage`."""
+    levels, stage = config.getoption("level") or LEVELS, config.getoption("stage")
+    selected: list[pytest.Item] = []
+    deselected: list[pytest.Item] = []
+    for item in items:
+        level = _level(item)
+        is_selected = level in levels and (stage is None or stage == stage_of(item.nodeid, level))
+        (selected if is_selected else deselected).append(item)
+    config.hook.pytest_deselected(items=deselected)
+    items[:] = selected
 
 
-def _deselect(config: pytest.Config, items: list[pytest.Item], done: Sequence[pytest.Item]) -> None:
-    config.hook.pytest_deselected(items=done)
-    left_out = set(done)
-    items[:] = [each for each in items if each not in left_out]
+def _level(item: pytest.Item) -> str:
+    """Return the level of a parameter, or else that of its function, or else that of its module."""
+    markers = [marker for marker in item.own_markers if marker.name == "level"]
+    marker = markers[-1] if markers else item.get_closest_marker("level")
+    level: str = marker.args[0] if marker else "test"
+    if level not in LEVELS:
+        raise pytest.UsageError(f"{item.nodeid} has the level {level!r}: use one of {', '.join(LEVELS)}")
+    return level
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Check what a test needs before its fixtures start, and seed the module `random`."""
+    for marker in item.iter_markers("needs"):
+        for name in marker.args:
+            if not is_available(name):
+                skip_without(f"{name}; see .ci/install")
+    random.seed(f"{FIRST_SEED} {item.nodeid}")
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Apply `--require-needs`."""
+    report = yield
+    if item.config.getoption("require_needs") and isinstance(report.longrepr, tuple):
+        reason = report.longrepr[2].removeprefix("Skipped: ")
+        if reason.startswith(SKIP_PREFIX):
+            report.outcome, report.longrepr = "failed", f"E   the test {reason}"
+    return report

@@ -1,4 +1,4 @@
-"""A pytest plugin that finds tests which fail on a busy host: `pytest -p tests.stalls -m "not integration"`.
+"""A pytest plugin that finds tests which fail on a busy host: `pytest -p tests.stalls FILE`.
 
 It moves the clock of real event loops forward at random moments, as if the process had not run for that time.
 """

@@ -13,9 +13,7 @@ ENVIRONMENT_PREFIX = "OTTLA_"
 ENVIRONMENT = "the environment"
 _NOT_SETTINGS = re.compile(
     # Our clients and commands, our compose files, our tests.
-    r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR"
-    r"|CLIENTS|HOST"
-    r"|ALL_LANGUAGES|CUTS|ENDURANCE_S|KAFKA_ORACLE|SOAK|TEST_\w+)"
+    r"OTTLA_(BOOTSTRAP|CLIENT_CONFIG|DEBUG|LOCAL_DIR|CLIENTS|HOST|TEST_\w+)"
 )
 _SERVICE_LINK = re.compile(
     r"(OTTLA|KAFKA)_PORT=.*|\w+_PORT=(tcp|udp|sctp)://.*"

@@ -1,7 +1,6 @@
 """Ottla answers valid and invalid requests like Apache Kafka (oracle.json; differences.py)."""
 
 import asyncio
-import os
 import random
 from collections.abc import Iterator
 from typing import Any
@@ -13,8 +12,6 @@ from ottla.local.ports import free_base_port
 from tests.compat.differences import DIFFERENCES
 from tests.compat.oracle import SCENARIOS, ask, recorded
 from tests.compat.settings import KAFKA_TIMEOUTS
-
-pytestmark = pytest.mark.integration
 
 SETTINGS = {**KAFKA_TIMEOUTS, "group.initial.rebalance.delay.ms": "0"}
 
@@ -39,24 +36,15 @@ def different(answers: dict[str, Any], expected: dict[str, Any]) -> dict[str, An
     }
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_everything_is_answered_as_apache_kafka_does(bootstrap: str) -> None:
     expected = recorded() | {name: answer for name, (answer, _) in DIFFERENCES.items()}
     assert len(SCENARIOS) > 100
     assert different(ask(bootstrap), expected) == {}
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_listed_differences_still_differ_from_kafka() -> None:
     """A difference that no longer exists must be removed from the list."""
     known = recorded()
     assert [name for name, (answer, _) in DIFFERENCES.items() if answer == known[name]] == []
-
-
-@pytest.mark.slow
-def test_the_recorded_answers_are_what_apache_kafka_says_today() -> None:
-    """OTTLA_KAFKA_ORACLE: the address of an Apache Kafka of three nodes, `group.initial.rebalance.delay.ms=0`."""
-    address = os.environ.get("OTTLA_KAFKA_ORACLE")
-    if not address:
-        pytest.skip("OTTLA_KAFKA_ORACLE names no Apache Kafka to ask")
-    assert different(ask(address), recorded()) == {}

@@ -17,12 +17,12 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.settings import KAFKA_TIMEOUTS
+from tests.needs import SHARED
 
 LIMIT_S = 45 * 60.0
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(LIMIT_S)]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(LIMIT_S), pytest.mark.needs("shared")]
 
-ROOT = Path(__file__).parents[2]
-COMPARE = ROOT.parent / "shared" / "suites" / "compare"
+COMPARE = SHARED / "suites" / "compare"
 SUITES = ("kcat", "kafka-python", "java-tools", "librdkafka")
 # The settings of the baselines, except those for share groups.
 SETTINGS = {
@@ -75,8 +75,6 @@ def exceptions(suite: str) -> Exceptions:
 
 @pytest.mark.parametrize("suite", SUITES)
 def test_suites_that_pass_on_apache_kafka_pass_on_ottla(suite: str, bootstrap: str) -> None:
-    if not COMPARE.exists():
-        pytest.skip(f"{COMPARE} is not there")
     done = subprocess.run(
         [str(COMPARE), suite, bootstrap],
         env={**os.environ, "ONLY": WITHOUT_SHARE_GROUPS} if suite == "librdkafka" else None,

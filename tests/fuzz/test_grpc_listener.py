@@ -13,8 +13,7 @@ HELD_MS = 500
 """The fuzzer's default of 50 ms needs an idle machine."""
 
 
-@pytest.mark.extended
-@pytest.mark.integration
+@pytest.mark.level("nightly")
 def test_no_call_harms_a_node_or_its_honest_client() -> None:
     options = ["--count", str(INPUTS), "--held-ms", str(HELD_MS)]
     done = subprocess.run(

@@ -11,7 +11,7 @@ CRASHES = sorted(Path(__file__).with_name("crashes").glob("*-*"))
 INPUTS = 3_000
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("name", TARGETS)
 def test_no_input_crashes_a_target(name: str) -> None:
     rng = random.Random(name)

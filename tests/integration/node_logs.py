@@ -1,4 +1,4 @@
-"""Checks that no node ever logs a traceback, an asyncio warning or one line over and over (row 32)."""
+"""Checks that no node ever logs a traceback, an asyncio warning or one line over and over."""
 
 import re
 from collections import Counter

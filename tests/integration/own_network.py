@@ -6,14 +6,11 @@ namespace on it. A cut drops packets at the receiver, so the sender notices noth
 
 import functools
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-
-import pytest
 
 from tests.integration.node_logs import assert_quiet
 
@@ -30,18 +27,13 @@ table inet cuts {
 
 
 def in_own_network(test: Callable[[Path], None]) -> Callable[[Path], None]:
-    """Run a test in its own network namespace. Skips with the reason if that is not possible."""
+    """Run a test in its own network namespace."""
 
     @functools.wraps(test)
     def run(tmp_path: Path) -> None:
         if os.environ.get(INSIDE):
             test(tmp_path)
             return
-        for program in ("ip", "nft", "unshare"):
-            if shutil.which(program) is None:
-                pytest.skip(f"{program} is not installed (iproute2, nftables, util-linux)")
-        if os.geteuid() != 0:
-            pytest.skip("a network namespace needs root")
         name = os.environ["PYTEST_CURRENT_TEST"].removesuffix(" (call)")
         clean = {key: each for key, each in os.environ.items() if not key.startswith("PYTEST")}
         words = [sys.executable, "-m", "pytest", "-q", "-s", "-p", "no:cacheprovider", name]

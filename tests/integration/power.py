@@ -4,9 +4,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
-from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
+from ottla.chaos.targets.lossy_file_system import LossyFileSystem
+from tests.needs import skip_without
 
 SIZE_BYTES = 96 << 20
 
@@ -14,8 +13,6 @@ SIZE_BYTES = 96 << 20
 @contextmanager
 def lossy_file_systems(folder: Path, names: list[str]) -> Iterator[list[LossyFileSystem]]:
     """Mount a file system at FOLDER/NAME for each name, and remove them afterwards. Skips if that is not possible."""
-    if not can_mount():
-        pytest.skip("this needs root, loop devices, and the packages e2fsprogs and mount")
     made = [LossyFileSystem(folder / f"{name}.img", folder / name) for name in names]
     try:
         folder.mkdir(parents=True, exist_ok=True)
@@ -23,7 +20,7 @@ def lossy_file_systems(folder: Path, names: list[str]) -> Iterator[list[LossyFil
             for each in made:
                 each.make(SIZE_BYTES)
         except OSError as error:
-            pytest.skip(f"no ext4 on a loop device here: {error}")
+            skip_without(f"ext4 on a loop device: {error}")
         yield made
     finally:
         for each in made:

@@ -21,8 +21,6 @@ from ottla.v1 import log_pb2_grpc as log_grpc
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S, LONG_LEASE
 
-pytestmark = pytest.mark.integration
-
 Story = Callable[[Any, Any], Awaitable[None]]
 Play = Callable[[Story], None]
 
@@ -271,7 +269,7 @@ def test_highly_compressed_records_arrive_within_client_size_limits(
     play(story)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize("read", [_streamed, _polled])
 def test_a_record_above_the_client_limit_ends_the_call_with_a_remedy(
     play: Play, cluster: LocalCluster, read: Callable[..., AsyncIterator[pb.PartitionFetched]]

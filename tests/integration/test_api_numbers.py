@@ -21,7 +21,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2, log_pb2
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S, LONG_LEASE
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 TOPIC = "numbers"
 WAIT_S = 1.0

@@ -13,7 +13,7 @@ from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import Member, filled, quick_cluster, until
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 SESSION_S = 300
 """Longer than any wait in these tests, so no member is removed because its session has expired."""

@@ -15,7 +15,7 @@ from tests.integration.load import full_isr, leader
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 KEYS = 20
 ROUNDS = 30

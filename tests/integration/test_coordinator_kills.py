@@ -14,7 +14,7 @@ from tests.compat.target import Target
 from tests.integration.group_load import Account, ConfluentMember, Member, PythonMember, until
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 GROUP, TOPIC = "readers", "read"
 PARTITIONS = 6
@@ -161,11 +161,11 @@ def end_offsets(addresses: str) -> dict[int, int]:
     return found
 
 
+@pytest.mark.level("ci")
 def test_nothing_committed_is_lost_when_coordinators_are_killed(own_cluster: LocalCluster) -> None:
     kill_coordinators(own_cluster, 3)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1800)
 def test_nothing_committed_is_lost_when_fifty_coordinators_are_killed(own_cluster: LocalCluster) -> None:
     kill_coordinators(own_cluster, 50)

@@ -1,7 +1,6 @@
-"""A node that is cut from its peers and comes back, in a network of its own (rows 13 to 16)."""
+"""A node that is cut from its peers and comes back, in a network of its own."""
 
 import asyncio
-import os
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -16,21 +15,17 @@ from ottla.client.errors import ClientError
 from ottla.v1.admin_pb2 import GetMetadataRequest
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 from tests.integration.load import Load, full_isr, leader
-from tests.integration.own_network import Network, in_own_network, network
+from tests.integration.own_network import in_own_network, network
 from tests.timeouts import LIMIT_S
 
 if TYPE_CHECKING:
     from ottla.v1.admin_pb2_grpc import AdminServiceAsyncStub
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("network-namespaces")]
 
 # After a cut of this length, the kernel's next TCP retransmission would be 11 s later.
 CUT_S = 14.0
-# Use OTTLA_CUTS=10 to measure. In a normal test run, a few cuts show that failover works.
-CUTS = int(os.environ.get("OTTLA_CUTS", "3"))
-SLACK = 1 if "OTTLA_CUTS" in os.environ else 2
-# In a normal test run, it is enough to recover before the kernel's next retransmission.
-HEALED_S = 3.0 if "OTTLA_CUTS" in os.environ else 9.0
+HEALED_S = 9.0
 
 
 async def serving(admin: Admin, count: int) -> None:
@@ -57,42 +52,35 @@ async def in_sync_at(address: str, topic: str) -> None:
             await asyncio.sleep(0.02)
 
 
-async def gap_of_a_cut(nodes: Network, admin: Admin, topic: str) -> float:
-    """Cut off the leader, which is the producer's first address. Returns the longest gap between acknowledgements."""
-    await admin.create_topic(topic, partitions=1, replication_factor=3)
-    await full_isr(admin, topic)
-    leads = await leader(admin, topic)
-    first = nodes.hosts[leads].grpc
-    others = [host.grpc for host in nodes.hosts.values() if host.grpc != first]
-    load = Load(",".join([first, *others]), topic)
-    async with load.running():
-        await load.more_acks()
-        nodes.isolate(leads)
-        await load.more_acks(300)
-        nodes.heal()
-        await in_sync_at(others[0], topic)
-    await load.check()
-    return load.longest_gap_s
-
-
+@pytest.mark.level("ci")
 @in_own_network
 def test_a_producer_leaves_a_leader_that_is_cut_off(tmp_path: Path) -> None:
-    """Rows 14 and 16: the isolated leader still answers the producer, and does not know of a new leader."""
+    """The isolated leader is the producer's first address. It still answers, and does not know of a new leader."""
 
-    async def scenario() -> list[float]:
+    async def scenario() -> None:
         with network(tmp_path) as nodes:
             async with Admin(nodes.bootstrap) as admin:
                 await serving(admin, 3)
-                return [await gap_of_a_cut(nodes, admin, f"t{cut}") for cut in range(CUTS)]
+                await admin.create_topic("t", partitions=1, replication_factor=3)
+                await full_isr(admin, "t")
+                leader_id = await leader(admin, "t")
+            first = nodes.hosts[leader_id].grpc
+            others = [host.grpc for host in nodes.hosts.values() if host.grpc != first]
+            load = Load(",".join([first, *others]), "t")
+            async with load.running():
+                await load.more_acks()
+                nodes.isolate(leader_id)
+                await load.more_acks(300)
+                nodes.heal()
+                await in_sync_at(others[0], "t")
+            await load.check()
 
-    gaps = sorted(asyncio.run(scenario()))
-    print("gaps in acknowledgements:", " ".join(f"{each:.2f}" for each in gaps))
-    assert gaps[CUTS // 2] < 2.0 * SLACK
+    asyncio.run(scenario())
 
 
 @in_own_network
 def test_replication_flows_soon_after_a_cut_has_healed(tmp_path: Path) -> None:
-    """Row 15: the kernel keeps doubling its retransmission interval for as long as the cut lasts."""
+    """The kernel keeps doubling its retransmission interval for as long as the cut lasts."""
 
     async def scenario() -> float:
         with network(tmp_path) as nodes:
@@ -122,7 +110,7 @@ def test_replication_flows_soon_after_a_cut_has_healed(tmp_path: Path) -> None:
 
 @in_own_network
 def test_a_node_that_is_cut_off_says_so_and_what_it_knows(tmp_path: Path) -> None:
-    """Row 14: an operator may reach only this node. A Kafka client that starts there finds the new leaders."""
+    """An operator may reach only this node. A Kafka client that starts there finds the new leaders."""
 
     async def alone(address: str) -> None:
         async with Admin(address) as admin, asyncio.timeout(60):

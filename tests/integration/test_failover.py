@@ -9,8 +9,6 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from tests.integration.load import Load, full_isr, leader
 
-pytestmark = pytest.mark.integration
-
 
 async def _loaded(cluster: LocalCluster, admin: Admin, topic: str) -> Load:
     await admin.create_topic(topic, partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
@@ -18,7 +16,7 @@ async def _loaded(cluster: LocalCluster, admin: Admin, topic: str) -> Load:
 
 
 @pytest.mark.parametrize(
-    "role", ["leader", *(pytest.param(each, marks=pytest.mark.extended) for each in ("follower", "controller"))]
+    "role", ["leader", *(pytest.param(each, marks=pytest.mark.level("ci")) for each in ("follower", "controller"))]
 )
 def test_sigkill_of_every_role_loses_nothing(cluster: LocalCluster, role: str) -> None:
     async def run() -> None:
@@ -80,7 +78,7 @@ def test_a_planned_stop_is_no_error_to_anybody(cluster: LocalCluster) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_all_nodes_killed_at_once_come_back_with_everything(own_cluster: LocalCluster) -> None:
     cluster = own_cluster
 

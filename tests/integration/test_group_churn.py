@@ -11,7 +11,7 @@ from ottla import Admin, Producer
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import Member, places, quick_cluster, twice, until
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.level("nightly")
 
 PARTITIONS = 8
 CHURN_S = 20.0

@@ -14,7 +14,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def ready(address: str) -> dict[str, Any]:

@@ -22,7 +22,7 @@ from tests.storage.batches import batch
 from tests.timeouts import LIMIT_S, LONG_LEASE
 from tests.wire.samples import messages
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 TOPIC = "numbers"
 WAIT_S = 1.0

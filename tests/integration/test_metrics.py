@@ -12,7 +12,7 @@ import pytest
 from ottla import Admin, Consumer, Producer
 from ottla.local.cluster import LocalCluster
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 RECORDS = 300
 

@@ -22,15 +22,7 @@ from ottla.local.ports import free_base_port
 from tests.integration.load import Load
 from tests.timeouts import LIMIT_S
 
-pytestmark = [
-    pytest.mark.integration,
-    pytest.mark.timeout(900),
-    pytest.mark.skipif(
-        shutil.which("prometheus") is None or shutil.which("promtool") is None,
-        reason="no prometheus and promtool here (Debian: apt-get install prometheus)",
-    ),
-    pytest.mark.extended,
-]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("prometheus"), pytest.mark.timeout(900)]
 
 MONITORING = Path(__file__).parents[2] / "monitoring"
 # By path, the metrics that existing dashboards and alerts query: the JMX exporter's, kafka_exporter's and Redpanda's.

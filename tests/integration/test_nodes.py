@@ -28,8 +28,6 @@ from tests.integration.conftest import running
 from tests.integration.load import full_isr
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 
 def _server(*words: str, env: dict[str, str] | None = None) -> "subprocess.CompletedProcess[str]":
     """`ottla server` that is expected to end by itself."""
@@ -97,7 +95,7 @@ def test_a_folder_in_use_by_another_process_is_refused(single: LocalCluster, por
     assert str(processes.pid(single.node(1))) in done.stderr
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> None:
     folder = Path(str(single.node(1).settings()["log.dir"]))
     single.down()
@@ -106,7 +104,7 @@ def test_another_nodes_folder_is_refused(single: LocalCluster, port: int) -> Non
     assert "belongs to node 1, this is node 7" in done.stderr
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_node_of_another_cluster_stays_separate_and_both_are_named(
     single: LocalCluster, own_cluster: LocalCluster
 ) -> None:
@@ -191,7 +189,7 @@ def test_client_mistakes_are_named_in_the_error(single: LocalCluster) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_broker_without_a_vote_joins_gets_one_and_gives_it_back(own_cluster: LocalCluster) -> None:
     """A node that is not among the first voters follows the metadata log, and can be made a voter."""
     cluster = own_cluster
@@ -236,7 +234,7 @@ def patient_cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     yield from running(tmp_path, {"controller.quorum.election.timeout.ms": "5000"})
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(patient_cluster: LocalCluster) -> None:
     """Neither its settings nor its data show that it is no longer a voter. It must ask the others, and catch up."""
     cluster = patient_cluster
@@ -263,7 +261,7 @@ def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(patien
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalCluster) -> None:
     async def run() -> None:
         async with Admin(own_cluster.bootstrap) as admin:
@@ -284,7 +282,7 @@ def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalC
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) -> None:
     """A Kafka client that is told that its topic does not exist drops its records."""
 
@@ -312,7 +310,7 @@ def test_a_starting_node_reports_no_topic_as_missing(own_cluster: LocalCluster) 
             answers += 1
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_groups_are_listed_whole_or_not_at_all(own_cluster: LocalCluster) -> None:
     """Without a majority, no node takes over the groups that a dead node coordinated."""
 

@@ -17,11 +17,11 @@ from pathlib import Path
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.soak import histories
+from tests.seeds import scaled
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 CUSTOMERS = 15
 CORRECTED = '{"customer": "customer-3", "number": 7, "amount": 17}'
@@ -133,7 +133,7 @@ def test_each_order_is_paid_in_the_sequence_of_its_customer(own_cluster: LocalCl
 
 
 def test_orders_are_paid_though_workers_and_nodes_are_killed(own_cluster: LocalCluster, shop: Shop) -> None:
-    kills, rng, number = histories(6), random.Random(1), 0
+    kills, rng, number = scaled(6), random.Random(1), 0
     service = shop.serve()
     try:
         shop.until(lambda: len(shop.workers) >= 3)

@@ -24,7 +24,7 @@ from tests.integration.node_logs import assert_quiet
 from tests.integration.power import lossy_file_systems
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("loop-devices")]
 
 # Acknowledgements between two cuts: just after recovery, under full load, and after segments have rolled.
 MOMENTS = (300, 2000, 30)
@@ -146,6 +146,7 @@ def test_without_fsync_acknowledged_records_are_lost(tmp_path: Path) -> None:
         asyncio.run(run())
 
 
+@pytest.mark.level("ci")
 def test_a_power_loss_on_all_nodes_loses_no_acknowledged_record(tmp_path: Path) -> None:
     with powered(tmp_path, 3) as power:
 

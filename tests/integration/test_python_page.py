@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.mutants.table import ROOT
+from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 BOOTSTRAP = re.compile(r'^BOOTSTRAP = ".*"$', re.MULTILINE)
 

@@ -1,4 +1,4 @@
-"""Clients that die mid-request leave nothing in a node's log (row 32)."""
+"""Clients that die mid-request leave nothing in a node's log."""
 
 import asyncio
 import subprocess
@@ -18,7 +18,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, log_pb2, log_pb2_grpc
 from tests.integration.load import full_isr, leader
 from tests.integration.node_logs import assert_quiet
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 TOPIC = "t"
 LIMIT_S = 60.0

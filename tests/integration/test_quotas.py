@@ -14,7 +14,7 @@ from tests.compat.target import Target
 from tests.integration.conftest import running
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 RATE = 50_000
 COUNT, SIZE = 80, 10_000

@@ -15,7 +15,7 @@ from tests.integration.conftest import running
 from tests.integration.polled_members import FAST, PARTITIONS, Members, produce
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 MEMBERS = 3
 RECORDS = 120

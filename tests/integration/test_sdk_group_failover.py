@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import Member, places, quick_cluster, send, until
 from tests.integration.load import full_isr
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 PARTITIONS = 4
 KILLS = 3
 BACK = {"kill": "start", "pause": "resume"}

@@ -27,8 +27,6 @@ from tests.integration.groups_lab import (
 )
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:

@@ -15,7 +15,7 @@ from ottla.kraft.raft.messages import AppendEntries, TimeoutNow
 from ottla.kraft.raft.ready import Role
 from ottla.lab.loop import simulate
 from tests.kraft.driver_cluster import Cluster
-from tests.soak import histories
+from tests.seeds import seeds
 
 
 def test_a_proposal_completes_when_the_leader_has_applied_it() -> None:
@@ -59,7 +59,7 @@ def test_followers_reject_requests_and_name_the_leader() -> None:
     simulate(scenario())
 
 
-@pytest.mark.parametrize("seed", range(histories(40)))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_r12_acknowledged_commands_survive_power_failures(seed: int) -> None:
     async def scenario() -> None:
         async with Cluster(seed, snapshot_log_bytes=2000) as cluster:

@@ -16,7 +16,7 @@ from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnreadableFileError
 from tests.kraft.raft.bench import entries_of, snapshot_of
-from tests.soak import histories
+from tests.seeds import seeds
 
 
 def _persist(
@@ -192,7 +192,7 @@ def test_r10_after_a_crash_a_snapshot_is_installed_completely_or_not_at_all(term
     assert _after_every_crash(before, work, check) >= 4
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_r10_a_crash_during_a_snapshot_or_compaction_loses_nothing() -> None:
     entries = entries_of(*(1 for _ in range(60)))
     snapshot = snapshot_of(50, 1, 1, data=b"fifty")
@@ -378,7 +378,7 @@ def test_writes_that_failed_on_a_full_disk_can_be_repeated() -> None:
     simulate(scenario())
 
 
-@pytest.mark.parametrize("seed", range(histories(20)))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: int) -> None:
     """redpanda 189098d7ee: appends during a truncation of the log's beginning."""
 
@@ -415,7 +415,7 @@ def _keep_behind(first: int) -> Callable[[SnapshotMeta], int]:
     return lambda _: first
 
 
-@pytest.mark.parametrize("seed", range(histories(60)))
+@pytest.mark.parametrize("seed", seeds(60))
 def test_random_writes_with_power_failures_match_a_list(seed: int) -> None:
     async def scenario() -> None:
         rng = random.Random(seed)

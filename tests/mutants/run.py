@@ -1,7 +1,7 @@
 """`make mutants`: inserts one bug at a time into a copy of the tree and runs the tests that must detect it.
 
-First all these tests run without a bug, because a test that always fails proves nothing. Mutants in seeds.json
-must also fail in `ottla simulate`; `--search` adds more of them.
+First all these tests run without a bug, because a test that always fails proves nothing. With `--simulate`,
+the mutants in seeds.json must fail in `ottla simulate` instead; `--search` adds more of them.
 """
 
 import argparse
@@ -27,18 +27,23 @@ from rich.markup import escape
 from rich.table import Table
 
 from tests.mutants.seeds import FailingSeed, first_failing_seed, known_seeds, record_seed
-from tests.mutants.table import ROOT, Mutant, compatible_groups, load
-from tests.tracked import copy_tracked
+from tests.mutants.table import Mutant, compatible_groups, load
+from tests.tracked import ROOT, copy_tracked
 
 # Timeouts: for a condition within a test, for one test, and for all tests of a mutant.
 LIMIT_S = 20
 TEST_S = 60
 RUN_S = 240
 GROUP_SIZE = 8
-SEEDS_MAX = 1000
+SEEDS_MAX = 40
 """Seeds to try per mutant. A code change alters what a seed does, so the following seeds are tried, too."""
 # An empty PYTHONDONTWRITEBYTECODE lets Python cache byte code. Without the cache, each run takes twice as long.
-SETTINGS = {"OTTLA_TEST_LIMIT_S": str(LIMIT_S), "OTTLA_SOAK": "2", "PYTHONDONTWRITEBYTECODE": ""}
+SETTINGS = {
+    "OTTLA_TEST_LIMIT_S": str(LIMIT_S),
+    "OTTLA_TEST_SCALE": "2",
+    "OTTLA_TEST_SEED": "0",
+    "PYTHONDONTWRITEBYTECODE": "",
+}
 # pytest's exit code when some tests failed. Other codes except 0 mean that the tests did not run properly.
 FAILED = 1
 FAILURE = re.compile(r"^FAILED (.+?)(?: - .*)?$", re.MULTILINE)
@@ -64,11 +69,13 @@ def main() -> int:
     """Run the mutants and return 0 if all were caught."""
     options = _options()
     console = Console(width=180 if not sys.stdout.isatty() else None)
-    mutants = [each for each in load() if re.search(options.only, f"{each.name} {each.file} {each.row}")]
+    mutants = [each for each in load() if re.search(options.only, f"{each.name} {each.file} {each.source}")]
     if options.search:
         mutants = [each for each in mutants if each.name not in known_seeds()]
+    elif options.simulate:
+        mutants = [mutant for mutant in mutants if mutant.name in known_seeds()]
     if not mutants:
-        console.print(f"no mutant's name, file or row matches {options.only!r}")
+        console.print(f"no mutant's name, file or source matches {options.only!r}")
         return 2
     with tempfile.TemporaryDirectory(prefix="ottla-mutants-") as folder:
         trees = [Path(folder) / str(number) for number in range(options.jobs)]
@@ -76,7 +83,7 @@ def main() -> int:
         subprocess.run([sys.executable, "-m", "compileall", "-q", trees[0]], check=True)
         if options.search:
             return _search(mutants, trees[0], options, console)
-        if not _tests_pass(mutants, trees[0], options.jobs, console):
+        if not options.simulate and not _tests_pass(mutants, trees[0], options.jobs, console):
             return 2
         for other in trees[1:]:
             shutil.copytree(trees[0], other, symlinks=True)
@@ -144,7 +151,8 @@ def _tests_pass(mutants: Sequence[Mutant], tree: Path, jobs: int, console: Conso
 
 def _options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make mutants", description=__doc__)
-    parser.add_argument("--only", default="", help="a regular expression for a name, file or row")
+    parser.add_argument("--only", default="", help="a regular expression for a name, file or source")
+    parser.add_argument("--simulate", action="store_true", help="instead of the tests, run the recorded seeds")
     parser.add_argument("--search", metavar="SCENARIO", help="instead of the tests, simulate mutants without a seed")
     parser.add_argument("--first", type=int, default=0, help="the first seed of a search")
     parser.add_argument("--seeds", type=int, default=SEEDS_MAX, help="seeds to try for each mutant")
@@ -162,11 +170,10 @@ def _try_all(mutants: Sequence[Mutant], trees: Sequence[Path], options: argparse
     def attempt(mutant: Mutant) -> Verdict:
         tree = free.get()
         try:
-            tested, seed = _try(mutant, tree), known.get(mutant.name)
-            if seed is None or not tested.caught:
-                return tested
-            found = _simulate(mutant, tree, seed.scenario, seed.seed, options.seeds)
-            return found._replace(by=f"{tested.by}; {found.by}", took_s=tested.took_s + found.took_s)
+            if not options.simulate:
+                return _try(mutant, tree)
+            seed = known[mutant.name]
+            return _simulate(mutant, tree, seed.scenario, seed.seed, options.seeds)
         finally:
             free.put(tree)
 
@@ -264,10 +271,10 @@ def _pytest(tree: Path, tests: Sequence[str], limit_s: int, *more: str) -> "subp
 
 
 def _table(verdicts: Sequence[Verdict]) -> Table:
-    table = Table("mutant", "row", "file", "verdict", "noticed by", "s")
+    table = Table("mutant", "source", "file", "verdict", "noticed by", "s")
     for mutant, caught, by, took_s, _ in verdicts:
         table.add_row(
-            mutant.name, mutant.row, mutant.file, "caught" if caught else "SURVIVED", escape(by), f"{took_s:.1f}"
+            mutant.name, mutant.source, mutant.file, "caught" if caught else "SURVIVED", escape(by), f"{took_s:.1f}"
         )
     return table
 

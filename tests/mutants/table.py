@@ -6,24 +6,21 @@ from pathlib import Path
 
 import msgspec
 
-ROOT = Path(__file__).parents[2]
 TABLES = Path(__file__).parent
-BUGS = TABLES / "bugs.toml"
-"""Says which bugs of docs/bugs.md the simulator catches. It has no mutants."""
 
 
 class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Replaces `old`, which occurs exactly once in `file`, with `new`. Each of `tests` must then fail.
 
-    row: the original bug (KAFKA-..., a KIP, a section of a paper), or the consequence.
+    source: a code of docs/bugs.md, a ticket of another project, a KIP, or a section of the Raft paper.
     """
 
     name: str
-    row: str
     file: str
     old: str
     new: str
     tests: tuple[str, ...]
+    source: str = ""
 
     def applied_to(self, source: str) -> str:
         """Return the source with the bug. Raises ValueError unless the old text occurs exactly once."""
@@ -42,7 +39,7 @@ class _Table(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 def load() -> list[Mutant]:
     """Return all mutants, ordered by file and position."""
     found: list[Mutant] = []
-    for path in sorted(set(TABLES.glob("*.toml")) - {BUGS}):
+    for path in sorted(TABLES.glob("*.toml")):
         table = tomllib.loads(path.read_text(encoding="utf-8"))
         found += msgspec.convert(table, _Table).mutant
     return found

@@ -35,7 +35,7 @@ finally:
 """
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     (wheel,) = built.glob("*.whl")
     names = zipfile.ZipFile(wheel).namelist()
@@ -54,7 +54,7 @@ def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     assert {f"ottla/{each.relative_to(ROOT)}" for each in static.rglob("*") if each.is_file()} <= set(names)
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
     (archive,) = built.glob("*.tar.gz")
     with tarfile.open(archive) as found:
@@ -62,8 +62,7 @@ def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
     assert "ottla/cluster/node/broker.py" in files
 
 
-@pytest.mark.extended
-@pytest.mark.integration
+@pytest.mark.level("ci")
 def test_a_program_can_reuse_our_package_names(built: Path, tmp_path: Path) -> None:
     """A file `storage.py` beside a program broke `import ottla`."""
     (wheel,) = built.glob("*.whl")

@@ -33,7 +33,7 @@ def modules_after(program: str) -> set[str]:
     return set(done.stdout.split())
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("module", [NODE, SDK])
 def test_heavy_modules_wait_until_they_are_needed(module: str) -> None:
     loaded = modules_after(f"import sys, {module}; print(*sys.modules)")
@@ -41,7 +41,7 @@ def test_heavy_modules_wait_until_they_are_needed(module: str) -> None:
     assert {name: why for name, why in HEAVY.items() if name in loaded} == {}
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("program", [EVERY_NAME, f"import sys, {NODE}; print(*sys.modules)"])
 def test_only_simulations_load_the_simulator(program: str) -> None:
     """All public names are looked up, `Embedded` too, which takes its faults from the same package."""

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.needs import skip_without
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.slow, pytest.mark.integration]
+pytestmark = pytest.mark.level("nightly")
 
 SERVICE = """
 import json
@@ -80,6 +81,7 @@ def test_no_invoice_is_lost_in_a_failover(ottla_cluster, topics, billing):
 """
 
 
+@pytest.mark.level("ci")
 def test_an_external_project_can_test_its_service(built: Path, tmp_path: Path) -> None:
     (wheel,) = built.glob("*.whl")
     venv.create(tmp_path / "venv", with_pip=True)
@@ -92,7 +94,7 @@ def test_an_external_project_can_test_its_service(built: Path, tmp_path: Path) -
         check=False,
     )
     if installed.returncode:
-        pytest.skip(f"no package registry: {installed.stderr[-300:]}")
+        skip_without(f"a package registry: {installed.stderr[-300:]}")
     home = tmp_path / "home"
     home.mkdir()
     (home / "billing.py").write_text(SERVICE)
@@ -105,7 +107,6 @@ def test_an_external_project_can_test_its_service(built: Path, tmp_path: Path) -
     assert done.stderr == ""
 
 
-@pytest.mark.extended
 def test_the_readme_of_a_new_service_installs_it_and_runs_its_tests(built: Path, tmp_path: Path) -> None:
     (wheel,) = built.glob("*.whl")
     home = tmp_path / "billing"
@@ -120,6 +121,6 @@ def test_the_readme_of_a_new_service_installs_it_and_runs_its_tests(built: Path,
         check=False,
     )
     if "No matching distribution found for msgspec" in done.stderr:
-        pytest.skip(f"no package registry: {done.stderr[-300:]}")
+        skip_without(f"a package registry: {done.stderr[-300:]}")
     assert done.returncode == 0, done.stdout + done.stderr
     assert "4 passed" in done.stdout

@@ -6,7 +6,7 @@ from ottla.kraft.raft.messages import AppendEntries, EntryKind
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import Bench, entries_of
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import scaled, seeds
 
 
 @pytest.mark.parametrize(
@@ -71,13 +71,12 @@ def test_figure_8_an_entry_of_the_leaders_term_on_a_majority_also_commits_earlie
     assert not s3.ask_for_vote(5, term=5, last_index=2, last_term=3)
 
 
-@pytest.mark.sampled
 def test_leader_completeness_over_many_histories() -> None:
     """5.4.3: every leader has all entries that were committed before its term. The simulation checks this at each
     election.
     """
     elections = 0
-    for seed in range(histories(15)):
+    for seed in seeds(15):
         simulation = Simulation(seed, voters=5)
         for _ in range(8):
             simulation.run(1500)
@@ -88,7 +87,7 @@ def test_leader_completeness_over_many_histories() -> None:
             simulation.do_heal()
         simulation.converge()
         elections += simulation.seen["elections"]
-    assert elections > 2 * histories(15)
+    assert elections > 2 * scaled(15)
 
 
 def test_a_crashed_follower_catches_up_after_its_restart() -> None:

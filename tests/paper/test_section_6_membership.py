@@ -8,7 +8,7 @@ from ottla.kraft.raft.messages import AppendEntries, Entry, EntryKind, TimeoutNo
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, members, only
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 ADD_4 = MembershipChange(ChangeKind.ADD_LEARNER, 4, "node4:1")
 PROMOTE_4 = MembershipChange(ChangeKind.PROMOTE, 4)
@@ -197,7 +197,7 @@ def test_a_quorum_grows_from_one_to_five_members_and_shrinks_to_two() -> None:
     simulation.converge()
 
 
-@pytest.mark.parametrize("seed", range(histories(20)))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_removed_server_with_an_old_log_does_not_disrupt_the_cluster_and_can_rejoin(seed: int) -> None:
     """Thesis, 4.2.3: "removed servers can disrupt the cluster".
 

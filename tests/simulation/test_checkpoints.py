@@ -9,9 +9,9 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
+from tests.seeds import seeds
 from tests.simulation.scenario import peace
 from tests.simulation.workload import create_topic, leader_of, produce_once
-from tests.soak import histories
 
 PARTITIONS = 4
 RECORDS = 60
@@ -47,7 +47,7 @@ async def _produce(cluster: SimCluster, partition: int) -> None:
         await asyncio.sleep(rng.uniform(0, 0.01))
 
 
-@pytest.mark.parametrize("seed", range(histories(4)))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) -> None:
     async def run() -> None:
         cluster = SimCluster(seed)

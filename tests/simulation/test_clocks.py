@@ -1,4 +1,4 @@
-"""The effect of clock jumps on retention, validation and timestamps (row 48)."""
+"""The effect of clock jumps on retention, validation and timestamps."""
 
 import asyncio
 

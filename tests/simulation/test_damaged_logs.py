@@ -10,8 +10,8 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimNode, until
 from ottla.storage.errors import LogDamagedError
+from tests.seeds import seeds
 from tests.simulation.one_partition import leading, produce, start
-from tests.soak import histories
 from tests.storage.batches import state_of
 
 
@@ -21,7 +21,7 @@ def damage(node: SimNode, position: int = 80) -> None:
     node.disk.flip_bit(path, position)
 
 
-@pytest.mark.parametrize("seed", range(histories(9)))
+@pytest.mark.parametrize("seed", seeds(9))
 def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
     """All nodes lose power, and the damaged one restarts before those with intact logs."""
 

@@ -34,7 +34,6 @@ from tests.callers import ANYBODY
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
 from tests.simulation.scenario import run_scenario
 from tests.simulation.workload import create_topic
-from tests.soak import histories
 
 SEEDS = range(3)
 # More entries than the quorum keeps behind a snapshot for lagging nodes (RaftConfig.trailing_entries).
@@ -116,7 +115,7 @@ SCHEDULES = {
         *(ScheduledFault(0.5, FullDisk, node) for node in (1, 2, 3)),
         ScheduledFault(3.0, FreeDisks),
     ],
-    "a deposed leader comes back, and its slow disk has new topics to make (row 13)": [
+    "a deposed leader comes back, and its slow disk has new topics to make": [
         ScheduledFault(0.4, SlowDisk, LEADER),
         ScheduledFault(0.5, Isolate, LEADER),
         ScheduledFault(3.5, MoreTopics),
@@ -141,8 +140,8 @@ SCHEDULES = {
 }
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("name", list(SCHEDULES)[: histories(len(SCHEDULES))])
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("name", SCHEDULES)
 def test_schedule(name: str) -> None:
     for seed in SEEDS:
         outcome = simulate(run_scenario(seed, SCHEDULES[name], seconds=5.0))
@@ -188,7 +187,7 @@ def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
 
 
 def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
-    """Row 16: producers and readers used to wait there until their own timeouts expired."""
+    """Producers and readers used to wait there until their own timeouts expired."""
 
     async def run() -> None:
         cluster = await start(1)

@@ -16,10 +16,10 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from tests.callers import ANYBODY
+from tests.seeds import seeds
 from tests.simulation import one_partition
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
-from tests.soak import histories
 
 Work = Callable[[SimCluster], Awaitable[None]]
 
@@ -61,7 +61,7 @@ async def _one_cluster_only(cluster: SimCluster) -> None:
         await asyncio.sleep(0.003)
 
 
-@pytest.mark.parametrize("seed", range(histories(40)))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_any_order_of_starts_and_crashes_makes_one_cluster(seed: int) -> None:
     """This also holds if nodes lose power during the founding, or are partitioned for a while."""
 
@@ -90,9 +90,9 @@ def test_any_order_of_starts_and_crashes_makes_one_cluster(seed: int) -> None:
     _run(work, seed, nodes=3 if seed % 4 else 5)
 
 
-@pytest.mark.parametrize("seed", range(histories(6)))
+@pytest.mark.parametrize("seed", seeds(6))
 def test_one_node_grows_to_three_by_an_edit_of_the_list(seed: int) -> None:
-    """Row 40: the old node keeps running with its old voter list, and is restarted with the new one later."""
+    """The old node keeps running with its old voter list, and is restarted with the new one later."""
 
     async def work(cluster: SimCluster) -> None:
         old, *new = cluster.nodes
@@ -112,7 +112,7 @@ def test_one_node_grows_to_three_by_an_edit_of_the_list(seed: int) -> None:
     _run(work, seed)
 
 
-@pytest.mark.parametrize("seed", range(histories(10)))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_two_more_nodes_do_not_interrupt_a_producer(seed: int) -> None:
     """The procedure of docs/operations/changes.md. No record is refused, and none waits for an election."""
 
@@ -138,7 +138,7 @@ def test_two_more_nodes_do_not_interrupt_a_producer(seed: int) -> None:
 
 @pytest.mark.parametrize("lost", [(1, 2), (1, 3), (2, 3)])
 def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]) -> None:
-    """Row 46: no second cluster is formed, and the survivor neither exits nor is rejected."""
+    """No second cluster is formed, and the survivor neither exits nor is rejected."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
@@ -165,7 +165,7 @@ def test_a_majority_without_folders_waits_for_the_survivor(lost: tuple[int, ...]
 
 @pytest.mark.parametrize(("seed", "lost"), [(1, 1), (2, 2), (3, 3), (4, 1)])
 def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes(seed: int, lost: int) -> None:
-    """Row 46, KIP-853: the voter is removed, added again, and given a vote. No acknowledged record is lost."""
+    """KIP-853: the voter is removed, added again, and given a vote. No acknowledged record is lost."""
 
     async def work(cluster: SimCluster) -> None:
         history, stop = History(), asyncio.Event()
@@ -222,7 +222,7 @@ def test_two_clusters_that_list_each_other_as_voters_stay_separate() -> None:
 
 @pytest.mark.parametrize("moved", [(3,), (1,), (1, 2, 3)])
 def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ...]) -> None:
-    """Row 43: only the moved nodes' own settings have their new addresses, even if all nodes have moved."""
+    """Only the moved nodes' own settings have their new addresses, even if all nodes have moved."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
@@ -246,9 +246,9 @@ def test_nodes_that_come_back_at_another_address_are_let_in(moved: tuple[int, ..
     _run(work)
 
 
-@pytest.mark.parametrize("seed", range(histories(30)))
+@pytest.mark.parametrize("seed", seeds(30))
 def test_moved_nodes_find_each_other_in_any_start_order(seed: int) -> None:
-    """Issue 25, row 11: a node received the leader's messages, could not reply to them, and never rejoined."""
+    """A node received the leader's messages, could not reply to them, and never rejoined."""
 
     async def work(cluster: SimCluster) -> None:
         rng = cluster.stream("moves")
@@ -293,7 +293,6 @@ def test_a_node_may_connect_again_while_its_new_address_is_checked() -> None:
 
 
 def test_the_error_for_a_duplicate_node_id_names_its_owner() -> None:
-    """Row 47."""
 
     async def work(cluster: SimCluster) -> None:
         await cluster.found()
@@ -333,7 +332,7 @@ def test_different_voter_lists_form_no_cluster_and_are_both_reported() -> None:
 
 @pytest.mark.parametrize("others_live", [True, False])
 def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_live: bool) -> None:
-    """Row 51: this also holds if the abandoned voters come back and could form a majority of their own."""
+    """This also holds if the abandoned voters come back and could form a majority of their own."""
 
     async def work(cluster: SimCluster) -> None:
         history, stop = History(), asyncio.Event()

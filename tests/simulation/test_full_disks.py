@@ -36,10 +36,10 @@ def fill_up(node: SimNode) -> None:
     node.disk.capacity = node.disk.used_bytes()
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("seed", range(3))
 def test_a_leader_with_a_full_disk_hands_on_to_one_that_has_room(seed: int) -> None:
-    """Row 17: the old leader stays in the ISR until it cannot append a record, and leads again once it has space."""
+    """The old leader stays in the ISR until it cannot append a record, and leads again once it has space."""
 
     async def run() -> None:
         cluster = await start(seed, lag_time_max_ms=60_000)

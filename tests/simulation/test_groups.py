@@ -11,10 +11,10 @@ from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
+from tests.seeds import seeds
 from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving
 from tests.simulation.scenario import peace
 from tests.simulation.workload import create_topic
-from tests.soak import histories
 
 PARTITIONS = 3
 CHUNK = 5
@@ -51,8 +51,8 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return members.acknowledged, sum(each.result() for each in loners)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("first", range(3000, 3000 + histories(40), CHUNK))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("first", seeds(40, first=3000, step=CHUNK))
 def test_commits_survive_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):
         try:

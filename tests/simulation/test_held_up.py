@@ -14,7 +14,7 @@ from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.lab.loop import SimLoop, simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.soak import histories
+from tests.seeds import seeds
 
 SESSION_MS = 1300
 
@@ -41,7 +41,7 @@ def _fenced(broker: Broker) -> list[int]:
     return [each.node_id for each in broker.image.brokers.values() if each.fenced]
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_no_broker_is_fenced_after_a_pause_of_all_nodes(seed: int) -> None:
     async def run() -> None:
         cluster = SimCluster(seed, broker_session_timeout_ms=SESSION_MS, controller_quorum_election_timeout_ms=5000)
@@ -112,7 +112,7 @@ async def _with_many(cluster: SimCluster, *, partitions: int, replication_factor
 
 
 def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 36: a node that applies one change to thousands of partitions stops responding, and is considered dead."""
+    """A node that applies one change to thousands of partitions stops responding, and is considered dead."""
     sizes: list[int] = []
     ahead: list[int] = []
     propose = QuorumController._propose
@@ -133,14 +133,14 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
         await until(lambda: not _in_isrs(controller.image, dies), 10, "the end of its fencing")
         assert sum(sizes) >= 1200
         assert max(sizes) <= 501
-        # The next change is proposed while a majority is still writing the previous one (issue 25, row 20).
+        # The next change is proposed while a majority is still writing the previous one.
         assert max(ahead) == 1
         await cluster.stop()
 
     simulate(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker restarts before the fencing of its previous incarnation is complete, and has lost unsynced data."""
     settle = QuorumController._settle_some

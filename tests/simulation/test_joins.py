@@ -21,7 +21,7 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.soak import histories
+from tests.seeds import seeds
 
 BEHIND_S = 0.2
 JOIN_S = 5.0
@@ -56,7 +56,7 @@ def _partition(broker: Broker) -> PartitionRegistration:
     return found
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: int) -> None:
     """The leader already knows the replica's leader epoch, so it accepts the replica's subscription at once."""
 
@@ -86,7 +86,7 @@ def test_a_replica_that_hears_of_its_assignment_before_the_leader_joins(seed: in
     simulate(run())
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_broker_that_had_to_register_again_joins(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """KIP-903: the broker sees its new epoch in the log before the controller's response says that it is its own."""
 

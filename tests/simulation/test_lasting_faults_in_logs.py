@@ -56,7 +56,7 @@ async def keep_producing(cluster: SimCluster, seconds: int) -> None:
         await asyncio.gather(asyncio.sleep(1), *map(attempt, cluster.brokers()))
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_lasting_fault_is_not_logged_again_and_again(fault: str) -> None:
     async def run() -> tuple[Counter[str], Counter[str]]:

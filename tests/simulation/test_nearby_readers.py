@@ -9,10 +9,10 @@ from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
+from tests.seeds import seeds
 from tests.simulation.nearby import NearbyReader
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
-from tests.soak import histories
 
 PARTITIONS = 2
 CHUNK = 5
@@ -60,8 +60,8 @@ def run(seed: int, faults: Sequence[ScheduledFault] | None = None) -> list[Nearb
         raise
 
 
-@pytest.mark.parametrize("first", range(5000, 5000 + histories(40), CHUNK))
-@pytest.mark.extended
+@pytest.mark.parametrize("first", seeds(40, first=5000, step=CHUNK))
+@pytest.mark.level("ci")
 def test_nothing_read_from_a_follower_is_taken_back(first: int) -> None:
     for seed in range(first, first + CHUNK):
         assert sum(reader.from_followers for reader in run(seed)) > 0

@@ -41,7 +41,7 @@ def starts(cluster: SimCluster) -> list[int]:
 
 @pytest.mark.parametrize("power_loss", [True, False])
 @pytest.mark.parametrize("reinstalled", [True, False])
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_retention_counts_from_the_append_on_whatever_disk(power_loss: bool, reinstalled: bool) -> None:
     """400 of 400 acknowledged records were gone 20 s after the leader had been killed."""
 

@@ -5,14 +5,14 @@ import pytest
 from ottla.lab.faults import Kill
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, StartAll
+from tests.seeds import seeds
 from tests.simulation.recreation import run_recreation
-from tests.soak import histories
 
 CHUNK = 10
 
 
-@pytest.mark.parametrize("first", range(0, histories(30), CHUNK))
-@pytest.mark.extended
+@pytest.mark.parametrize("first", seeds(30, step=CHUNK))
+@pytest.mark.level("ci")
 def test_a_recreated_topic_shares_nothing_with_the_one_before(first: int) -> None:
     lives = [simulate(run_recreation(seed)) for seed in range(first, first + CHUNK)]
     assert max(lives) > 1, "no topic was ever deleted and made again: this proved nothing"

@@ -14,11 +14,11 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
+from tests.seeds import seeds
 from tests.simulation.scenario import check_end, peace
 from tests.simulation.workload import History, create_topic, produce
-from tests.soak import histories
 
-SEEDS = range(histories(6))
+SEEDS = seeds(6)
 # Enough changes that the absent node needs a snapshot to catch up (RaftConfig.trailing_entries).
 CHANGES = 1100
 
@@ -97,7 +97,7 @@ def test_a_removed_voter_catches_up_from_the_log(seed: int, leader_goes: bool) -
 
 
 @pytest.mark.parametrize("leader_goes", [True, False])
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_removed_voter_catches_up_from_a_snapshot(leader_goes: bool) -> None:
     simulate(_come_back(11, leader_goes=leader_goes, behind_a_snapshot=True))
 

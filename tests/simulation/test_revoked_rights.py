@@ -79,7 +79,7 @@ class Revocations:
                     assert late_s <= SESSION_S, f"node {broker.node_id} allows {principal} after {late_s:.2f} s"
 
 
-@pytest.mark.parametrize("seed", [1, *(pytest.param(each, marks=pytest.mark.extended) for each in (2, 3, 4))])
+@pytest.mark.parametrize("seed", [1, *(pytest.param(each, marks=pytest.mark.level("ci")) for each in (2, 3, 4))])
 def test_a_denial_holds_on_all_nodes_within_a_session(seed: int) -> None:
     async def run() -> None:
         rights = Revocations(seed)

@@ -21,16 +21,16 @@ from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.batch import parse_header
 from ottla.storage.errors import BatchTooLargeError
+from tests.seeds import seeds
 from tests.simulation.one_partition import leading, produce, start
-from tests.soak import histories
 from tests.storage.batches import values_of
 
 SESSION_S = 1.3
 LAPSED = NotLeaderOrFollowerError("the lease has expired")
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("seed", range(histories(8)))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("seed", seeds(8))
 def test_no_record_is_lost_duplicated_or_reordered(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("stalls", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation

@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from ottla.lab.loop import simulate
 from ottla.lab.schedules import DRAWN, ScheduledFault
+from tests.seeds import scaled, seeds
 from tests.simulation.scenario import Outcome, run_scenario
-from tests.soak import histories
 
 # Chunks, so that pytest-xdist can spread them.
 CHUNK = 10
@@ -29,30 +29,30 @@ def run(seed: int, nodes: int = 3) -> Outcome:
         raise
 
 
-@pytest.mark.parametrize("first", range(0, histories(200), CHUNK))
+@pytest.mark.parametrize("first", seeds(200, step=CHUNK))
 def test_nothing_acknowledged_is_lost_under_random_faults(first: int) -> None:
     assert sum(run(seed).acked for seed in range(first, first + CHUNK)) > 0
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("first", range(1000, 1000 + histories(3 * CHUNK), CHUNK))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("first", seeds(3 * CHUNK, first=1000, step=CHUNK))
 def test_a_single_node_keeps_what_it_acknowledged_through_power_losses(first: int) -> None:
     """R12, S5: no other replica has the records."""
     assert sum(run(seed, nodes=1).acked for seed in range(first, first + CHUNK)) > 0
 
 
-@pytest.mark.parametrize("seed", range(2000, 2000 + histories(10)))
+@pytest.mark.parametrize("seed", seeds(10, first=2000))
 def test_five_nodes_keep_acknowledged_records(seed: int) -> None:
     run(seed, nodes=5)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("seed", [3, 17][: histories(2)])
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("seed", [3, 17])
 def test_equal_seeds_make_equal_runs(seed: int) -> None:
     assert run(seed) == run(seed)
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_run_does_not_depend_on_hash_seeds() -> None:
     """Otherwise a seed that fails in one process could not be reproduced in another."""
     script = (
@@ -93,8 +93,7 @@ FAULTS = st.lists(
 )
 
 
-@pytest.mark.sampled
-@settings(max_examples=histories(12), deadline=None, derandomize=True)
+@settings(max_examples=scaled(12), deadline=None)
 @given(faults=FAULTS, seed=st.integers(0, 3))
 def test_no_schedule_of_faults_breaks_a_promise(faults: list[ScheduledFault], seed: int) -> None:
     """Schedules are data, so hypothesis can shrink a failing one."""

@@ -45,7 +45,7 @@ def test_background_work_uses_a_fifth_of_an_idle_processor(monkeypatch: pytest.M
 
 
 def test_background_work_uses_little_of_a_busy_processor(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 35: three nodes used one and a half of two cores for compaction."""
+    """Three nodes used one and a half of two cores for compaction."""
     assert 0.02 < _share(monkeypatch, 3.0) < 0.05
 
 

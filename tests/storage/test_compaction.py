@@ -323,7 +323,7 @@ async def close(log: PartitionLog) -> None:
 Meanwhile = Callable[[PartitionLog], Coroutine[Any, Any, None]]
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("meanwhile", [cut, cut_the_last, delete_records, begin_again, append, close])
 def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhile: Meanwhile) -> None:
     """Tries the change after different numbers of iterations of the event loop."""

@@ -40,7 +40,7 @@ def fill(log: PartitionLog, count: int, *, epoch: int = 0, step_ms: int = 10) ->
 
 
 def test_a_process_computes_each_checksum_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 37: checksums took a sixth of the CPU time of a consumer. Bytes of an earlier process are verified on their
+    """Checksums took a sixth of the CPU time of a consumer. Bytes of an earlier process are verified on their
     first read.
     """
     sums = list[int]()

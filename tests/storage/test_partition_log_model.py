@@ -5,7 +5,6 @@ import random
 from collections.abc import Coroutine
 from typing import Any
 
-import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -19,7 +18,7 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.producers.request_ids import id_of
 from ottla.storage.work_steps import run_steps
-from tests.soak import histories
+from tests.seeds import scaled
 from tests.storage.batches import NOW_MS, batch, batches_of, epochs_in, state_of
 
 Batches = tuple[tuple[int, int, bytes], ...]
@@ -288,7 +287,7 @@ async def _wait(task: "asyncio.Task[None]") -> None:
     await task
 
 
-TestLogMachine = pytest.mark.sampled(LogMachine.TestCase)
+TestLogMachine = LogMachine.TestCase
 TestLogMachine.settings = settings(
-    max_examples=histories(200), stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=scaled(200), stateful_step_count=30, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

@@ -1,4 +1,4 @@
-"""Row 31: "too many open files" does not count as a disk failure or as the death of a peer. Uses real files."""
+"""The error "too many open files" does not count as a disk failure or as the death of a peer."""
 
 import asyncio
 import resource

@@ -6,7 +6,10 @@ import sys
 
 import pytest
 
-from tests.mutants.table import ROOT, Mutant, load
+from ottla.chaos.scenario_files import BUILT_IN
+from tests.mutants.seeds import known_seeds
+from tests.mutants.table import Mutant, load
+from tests.tracked import ROOT
 
 MUTANTS = load()
 
@@ -14,6 +17,11 @@ MUTANTS = load()
 def test_names_are_given_once() -> None:
     names = [each.name for each in MUTANTS]
     assert len(set(names)) == len(names)
+
+
+def test_each_seed_is_for_a_mutant_and_a_built_in_scenario() -> None:
+    assert known_seeds().keys() <= {mutant.name for mutant in MUTANTS}
+    assert {seed.scenario for seed in known_seeds().values()} <= BUILT_IN.keys()
 
 
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda each: each.name)

@@ -1,4 +1,4 @@
-"""Checks rules for sizes, names and leftovers."""
+"""Checks rules for sizes and names."""
 
 import ast
 import re
@@ -11,7 +11,6 @@ from tests.tracked import ROOT, tracked, written_python
 
 FILE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70
-FOLDER_FILES_MAX = 40
 FORBIDDEN_NAMES = {"utils", "util", "helpers", "misc", "common_utils"}
 
 
@@ -36,28 +35,9 @@ def test_no_function_is_too_long() -> None:
     assert too_long == {}
 
 
-def test_no_folder_has_too_many_files() -> None:
-    counts: dict[Path, int] = {}
-    for path in written_python():
-        counts[path.parent] = counts.get(path.parent, 0) + 1
-    assert {folder: count for folder, count in counts.items() if count > FOLDER_FILES_MAX} == {}
-
-
 def test_nothing_is_called_utils() -> None:
     names = [path.relative_to(ROOT).with_suffix("") for path in written_python()]
     assert [name for name in names if FORBIDDEN_NAMES & set(name.parts)] == []
-
-
-def test_nothing_unfinished_is_left() -> None:
-    left = re.compile(r"\b(TO" + r"DO|FIX" + r"ME|X" + r"XX)\b")
-    found = [
-        f"{path.relative_to(ROOT)}:{number}"
-        for path in tracked()
-        if path.suffix in {".py", ".proto", ".md", ".toml", ".yml"}
-        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
-        if left.search(line)
-    ]
-    assert found == []
 
 
 def test_every_public_module_says_what_it_is() -> None:

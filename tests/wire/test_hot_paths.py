@@ -11,7 +11,7 @@ from ottla.wire.errors import WireError
 from ottla.wire.fetch import PartitionFetched, TopicFetched, encode_fetched
 from ottla.wire.messages import fetch, metadata, produce
 from ottla.wire.produce import NodeEndpoint, PartitionProduced, decode_produce, encode_produced
-from tests.soak import histories
+from tests.seeds import seeds
 
 PRODUCE_VERSIONS = range(3, 12)
 FETCH_VERSIONS = range(4, 18)
@@ -118,7 +118,7 @@ def test_a_count_beyond_the_received_bytes_is_rejected_before_anything_is_alloca
         decode(fetch.FetchRequest, 4, False, memoryview(data))
 
 
-@pytest.mark.parametrize("seed", range(histories(40)))
+@pytest.mark.parametrize("seed", seeds(40))
 def test_random_bytes_raise_only_wire_errors(seed: int) -> None:
     rng = random.Random(seed)
     for _ in range(60):

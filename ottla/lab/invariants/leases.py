@@ -11,8 +11,8 @@ def lease_problems(broker: Broker) -> Iterator[str]:
     if broker.lease.holds:
         return
     if not broker.readiness.reason:
-        yield f"node {broker.node_id} has no lease, and reports that it is ready (row 41)"
+        yield f"node {broker.node_id} has no lease, and reports that it is ready"
     for partition in broker.replicas.partitions.values():
         # A coordinator also writes without a request, for example when a session expires.
         if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC):
-            yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name} (row 16)"
+            yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name}"

@@ -115,7 +115,7 @@ class InvariantWatch:
     def _check_cluster_id(self, broker: Broker) -> None:
         if found := broker.incarnation.cluster_id:
             self._cluster_id = self._cluster_id or found
-            assert found == self._cluster_id, f"node {broker.node_id} belongs to a second cluster (rows 40 and 46)"
+            assert found == self._cluster_id, f"node {broker.node_id} belongs to a second cluster"
 
     def _sweep(self) -> None:
         if self._violation is not None:

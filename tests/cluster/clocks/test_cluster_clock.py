@@ -1,4 +1,4 @@
-"""A broker's wall clock between two readings (row 48)."""
+"""A broker's wall clock between two readings."""
 
 from ottla.cluster.clocks.cluster_clock import JUDGED_FOR_MS, SLOW_ANSWER_MS, ClusterClock
 from ottla.kraft.metadata.replies import HeartbeatReply

@@ -1,4 +1,4 @@
-"""The time that a broker uses (row 48)."""
+"""The time that a broker uses."""
 
 from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
 from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS

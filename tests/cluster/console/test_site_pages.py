@@ -83,9 +83,9 @@ def test_the_page_preloads_exactly_the_imports_of_its_script() -> None:
 
 
 def test_a_path_cannot_leave_the_folder() -> None:
-    outside = FOLDER.resolve().parents[2] / "tests" / "mutants" / "seeds.json"
+    outside = FOLDER.resolve().parents[2] / "tests" / "compat" / "oracle.json"
     assert outside.is_file()
-    relative = "../../../tests/mutants/seeds.json"
+    relative = "../../../tests/compat/oracle.json"
     names = [
         relative,
         f"ui/../{relative}",

@@ -135,7 +135,7 @@ def test_a_client_that_does_not_read_makes_room_for_a_health_check(monkeypatch: 
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_health_checks_are_answered_among_thousands_of_connections() -> None:
     count = 2 * server.CONNECTIONS_MAX
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -22,7 +22,7 @@ class Controller:
 
 
 def test_a_broker_without_a_lease_is_not_advertised() -> None:
-    """Row 14: the broker reports no leader for the partitions that it led, and leaves the others unchanged."""
+    """The broker reports no leader for the partitions that it led, and leaves the others unchanged."""
     mixed = TopicImage("mixed", UUID(int=1), {0: led_by(1), 1: led_by(2)})
     others = TopicImage("others", UUID(int=2), {0: led_by(2)})
     lease, controller = Lease(), Controller(mixed, others)

@@ -120,7 +120,7 @@ def test_a_lease_ends_with_the_session_when_nobody_confirms_it() -> None:
 
 @pytest.mark.parametrize("deposed", [True, False])
 def test_the_end_and_the_start_of_a_lease_are_reported_at_once(deposed: bool) -> None:
-    """Row 16: a producer that waits for an acknowledgement must learn that none will come."""
+    """A producer that waits for an acknowledgement must learn that none will come."""
 
     async def work(lease: BrokerLease, controller: Controller) -> None:
         await asyncio.sleep(3 * SESSION_MS / 1000)

@@ -159,7 +159,7 @@ def test_a_log_deleted_while_the_node_was_down_is_removed() -> None:
 
 @pytest.mark.parametrize("busy", ["making logs", "idle"])
 def test_a_role_ends_with_the_image_that_gives_it_to_another(busy: str) -> None:
-    """Row 13: a deposed leader that came back kept acting as leader while it created the logs of new topics."""
+    """A deposed leader that came back kept acting as leader while it created the logs of new topics."""
     slow = disk()
 
     async def work(follower: MetadataFollower, harness: Harness) -> None:
@@ -316,7 +316,7 @@ async def _leads_in_term_a(follower: MetadataFollower, harness: Harness) -> None
 
 
 def test_a_log_is_kept_if_the_metadata_that_named_it_are_lost() -> None:
-    """Row 10: the log's topic may have been created by metadata entries that the cluster has lost."""
+    """The log's topic may have been created by metadata entries that the cluster has lost."""
     on = disk()
 
     async def after(follower: MetadataFollower, harness: Harness) -> None:

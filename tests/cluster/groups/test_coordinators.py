@@ -83,7 +83,7 @@ def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
 
 
 def test_a_coordinator_without_a_lease_lists_nothing() -> None:
-    """Row 13: another coordinator may have changed or deleted its groups by now."""
+    """Another coordinator may have changed or deleted its groups by now."""
 
     async def work(node: Node) -> None:
         assert len(node.all.shards()) == 1
@@ -94,7 +94,7 @@ def test_a_coordinator_without_a_lease_lists_nothing() -> None:
 
 
 def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
-    """Row 16. If the lease returns and no other leader was elected meanwhile, the appended records are still there."""
+    """If the lease returns and no other leader was elected meanwhile, the appended records are still there."""
 
     async def work(node: Node) -> None:
         await node.commit("t", 7)

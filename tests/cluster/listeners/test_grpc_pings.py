@@ -26,7 +26,7 @@ class _Idle(grpc.GenericRpcHandler):
         return grpc.stream_stream_rpc_method_handler(handle)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_client_that_pings_as_often_as_it_may_is_not_thrown_out() -> None:
     """With all intervals divided by 50, an idle call stays open through many pings."""
     allowed = int(dict(OPTIONS)[INTERVAL])

@@ -10,7 +10,7 @@ from tests.kraft.metadata.test_image import image_of
 
 
 def test_a_kafka_client_gets_an_ipv6_address_without_brackets() -> None:
-    """Row 26: brackets belong only in `host:port` strings. Clients tried to resolve a host called `[::1]`."""
+    """Brackets belong only in `host:port` strings. Clients tried to resolve a host called `[::1]`."""
     listeners = {"KAFKA": BrokerEndpoint("[::1]", 9092), "GRPC": BrokerEndpoint("[::1]", 9090)}
     image = image_of(RegisterBroker(node_id=1, broker_epoch=1, incarnation=UUID(int=1), listeners=listeners))
     assert kafka_endpoint(image, 1, "KAFKA_OTHER") == BrokerEndpoint("::1", 9092)

@@ -438,7 +438,7 @@ def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("loop", ["asyncio", "silent", "uvloop"])
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
     if loop == "silent":
         writes_without_a_word(monkeypatch)

@@ -13,7 +13,7 @@ from tests.storage.batches import batch
 
 
 def test_a_slow_produce_is_appended_before_later_ones() -> None:
-    """Row 8: the records of a compacted topic are decoded, and that is done in a thread."""
+    """The records of a compacted topic are decoded, and that is done in a thread."""
     partition = replica(1)
     partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
     lead(partition, 1, isr=(1,), min_isr=1)

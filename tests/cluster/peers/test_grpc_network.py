@@ -120,7 +120,7 @@ def test_the_largest_batch_passes_between_nodes() -> None:
 
 
 def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> None:
-    """Row 15, without cutting a network: checks the TCP_USER_TIMEOUT of the sockets at both ends."""
+    """Checks the TCP_USER_TIMEOUT of the sockets at both ends."""
 
     async def run() -> None:
         async with two_nodes(_Silent()) as (here, peer):

@@ -247,7 +247,7 @@ class _Counting(_Asked):
 
 
 def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dials() -> None:
-    """Row 15: after a network partition during which it was idle, the link is open on one side only."""
+    """After a network partition during which it was idle, the link is open on one side only."""
 
     async def run() -> None:
         network = _Counting()

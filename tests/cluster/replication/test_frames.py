@@ -9,7 +9,7 @@ from tests.cluster.replication.test_replication import Pair
 
 
 def test_a_frame_is_about_a_bounded_number_of_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 36: a restarted broker subscribes to thousands of partitions at once, which must not block its leaders."""
+    """A restarted broker subscribes to thousands of partitions at once, which must not block its leaders."""
     told: list[int] = []
 
     def from_follower(data: bytes) -> frames.FollowerFrame:

@@ -69,7 +69,7 @@ def test_old_segments_are_deleted() -> None:
 
 
 def test_with_a_wrong_clock_only_size_counts() -> None:
-    """Row 48: no record, tombstone or producer is removed because of its age."""
+    """No record, tombstone or producer is removed because of its age."""
     old = filled(retention_ms=HOUR_MS)
     large = filled(1, retention_bytes=200)
     compacted = filled(2, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
@@ -129,7 +129,7 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
 
 
 def test_retention_does_not_wait_for_a_long_compaction() -> None:
-    """Row 35: a compaction may take minutes."""
+    """A compaction may take minutes."""
     large, old = filled(0, cleanup_policy="compact"), filled(1, retention_ms=HOUR_MS)
 
     async def compact(**_: int) -> CompactionResult:

@@ -169,9 +169,9 @@ def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it()
     simulate(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> None:
-    """Row 36: all replicas of a broker are rejected together, and retrying them all would keep the leader busy."""
+    """All replicas of a broker are rejected together, and retrying them all would keep the leader busy."""
 
     async def run() -> None:
         controller = Controller(*[ErrorCode.INELIGIBLE_REPLICA] * 20_000)

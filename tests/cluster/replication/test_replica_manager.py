@@ -144,7 +144,7 @@ def test_a_follower_unsubscribes_from_a_replaced_leader() -> None:
 
 
 def test_a_follower_knows_which_partitions_of_a_leader_get_records() -> None:
-    """Issue 25, row 20: if that leader dies, these partitions get a new leader first."""
+    """If that leader dies, these partitions get a new leader first."""
 
     async def work(harness: Harness) -> None:
         partition = await harness.have()
@@ -297,7 +297,7 @@ def test_a_removed_replica_leaves_nothing_for_a_recreated_topic() -> None:
 
 
 def test_an_idle_follower_sends_heartbeats() -> None:
-    """Row 15: a cut connection is detected only when sent data stays unacknowledged."""
+    """A cut connection is detected only when sent data stays unacknowledged."""
 
     async def work(harness: Harness) -> None:
         await harness.have()

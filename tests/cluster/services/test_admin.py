@@ -83,7 +83,7 @@ def test_concurrent_requests_get_unique_producer_ids() -> None:
 
 
 def test_a_config_file_applies_to_its_own_node() -> None:
-    """Row 33: `auto.create.topics.enable=false` in a config file was silently ignored."""
+    """`auto.create.topics.enable=false` in a config file was silently ignored."""
     key = "auto.create.topics.enable"
     for static, wanted in (({}, True), ({key: "false"}, False)):
         admin = AdminService(1, None, MetadataCache(), static, None, None)  # type: ignore[arg-type]

@@ -62,7 +62,7 @@ def made(lab: Lab, comes_at: int) -> tuple[int, int, str]:
 
 
 def test_the_bootstrap_nodes_file_configures_the_offsets_topic() -> None:
-    """Row 33: the file's settings for partitions, replicas and segments were silently ignored."""
+    """The file's settings for partitions, replicas and segments were silently ignored."""
     assert made(Lab(3, static=STATIC), comes_at=0) == (7, 3, "12345")
 
 

@@ -350,7 +350,7 @@ def test_offsets_by_name_and_by_time() -> None:
 
 
 def test_an_offset_found_in_an_epoch_that_has_ended_is_not_returned(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Row 13: the next leader may have other records there."""
+    """The next leader may have other records there."""
     partition = leading(0, 10, 10)
     find = PartitionLog.offset_for_timestamp
 

@@ -310,7 +310,7 @@ LARGE = batch(bytes(4_000_000), key=b"k")
     ids=["keys", "all records", "unpacked and packed", "packed", "many batches"],
 )
 def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str, Any]) -> None:
-    """Row 8: one client's batch may delay other clients by at most 50 ms."""
+    """One client's batch may delay other clients by at most 50 ms."""
 
     async def run() -> tuple[Produced, int]:
         partition = leading(alone=True)

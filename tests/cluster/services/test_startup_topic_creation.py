@@ -33,7 +33,7 @@ class Cluster:
 
 
 def test_a_topic_waits_for_the_brokers_of_a_cluster_that_starts() -> None:
-    """Row 29: the topic used to be rejected with INVALID_REPLICATION_FACTOR, which no client retries."""
+    """The topic used to be rejected with INVALID_REPLICATION_FACTOR, which no client retries."""
 
     async def run() -> None:
         cluster = Cluster(brokers=1)

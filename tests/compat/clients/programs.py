@@ -5,13 +5,14 @@ import shutil
 import subprocess
 import sys
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
 import pytest
 
 from tests.compat.clients.python.checks import CODECS, THINGS
+from tests.needs import find_program, skip_without
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -71,7 +72,7 @@ def python(module: str) -> list[str]:
 
 
 def built(name: str, folder: Path) -> list[str]:
-    """Build a program in a folder and return its command. Skips if its tools or dependencies are unavailable."""
+    """Build a program in a folder and return its command. Skips if a download fails."""
     folder.mkdir(exist_ok=True)
     return BUILDERS[name](folder)
 
@@ -108,7 +109,7 @@ def _java(source: Path) -> Callable[[Path], list[str]]:
 
 def java(pom: Path, folder: Path) -> list[str]:
     """Download the jars of a pom.xml into a folder, and return the `java` command. The caller appends what to run.
-    Skips if Java or the jars are unavailable.
+    Skips if the download fails.
     """
     found = tool("java")
     folder.mkdir(exist_ok=True)
@@ -138,14 +139,21 @@ BUILDERS: Mapping[str, Callable[[Path], list[str]]] = {
     "streams": _java(HERE / "streams" / "WordCount.java"),
     "quix": _quix,
 }
+TOOLCHAINS = {"franz": "go", "sarama": "go", "kafkajs": "node", "java": "java", "streams": "java"}
+
+
+def with_needs(names: Iterable[str]) -> list[object]:
+    """Return the names of clients as parameters of a test, each marked with its toolchain."""
+    return [
+        pytest.param(name, marks=pytest.mark.needs(TOOLCHAINS[name])) if name in TOOLCHAINS else name for name in names
+    ]
 
 
 def tool(name: str) -> str:
-    """Return the path of a program. Skips if it is not installed."""
-    found = shutil.which(name)
-    if found is None:
-        pytest.skip(f"there is no {name}")
-    return found
+    """Return the path of a program that the test has named in its marker `needs`."""
+    path = find_program(name)
+    assert path is not None, f"there is no {name}"
+    return path
 
 
 def fetch(command: Sequence[str], folder: Path) -> None:
@@ -154,4 +162,4 @@ def fetch(command: Sequence[str], folder: Path) -> None:
         [tool(command[0]), *command[1:]], cwd=folder, capture_output=True, text=True, timeout=BUILD_S, check=False
     )
     if done.returncode:
-        pytest.skip(f"{' '.join(command)}: {(done.stderr or done.stdout)[-300:]}")
+        skip_without(f"a package registry for `{' '.join(command)}`: {(done.stderr or done.stdout)[-300:]}")

@@ -13,11 +13,9 @@ from confluent_kafka.cimpl import NewTopic
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.clients.programs import AT_LEAST_ONCE, BUILDERS, EVERYTHING, FAILOVER, built, python, run
+from tests.compat.clients.programs import AT_LEAST_ONCE, BUILDERS, EVERYTHING, FAILOVER, built, python, run, with_needs
 from tests.compat.target import Target
 from tests.timeouts import LIMIT_S
-
-pytestmark = pytest.mark.integration
 
 SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
 IN_HERE = ["confluent", "kafka_python", "aio", "faststream_"]
@@ -94,27 +92,27 @@ def made(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactor
 
 
 @pytest.mark.parametrize(
-    "name", [IN_HERE[0], *(pytest.param(name, marks=pytest.mark.extended) for name in IN_HERE[1:])]
+    "name", [IN_HERE[0], *(pytest.param(name, marks=pytest.mark.level("nightly")) for name in IN_HERE[1:])]
 )
 def test_a_client_finds_what_it_expects(name: str, cluster: Cluster, tmp_path: Path) -> None:
     _look(name, python(name), cluster, tmp_path)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("name", IN_HERE)
+@pytest.mark.level("nightly")
+@pytest.mark.parametrize("name", [pytest.param(IN_HERE[0], marks=pytest.mark.level("ci")), *IN_HERE[1:]])
 def test_a_client_goes_on_when_its_leader_is_killed(name: str, cluster: Cluster, tmp_path: Path) -> None:
     _fail_over(name, python(name), cluster, tmp_path)
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("made", BUILDERS, indirect=True)
+@pytest.mark.level("nightly")
+@pytest.mark.parametrize("made", with_needs(BUILDERS), indirect=True)
 def test_a_client_with_its_own_toolchain(made: list[str], cluster: Cluster, tmp_path: Path) -> None:
     name, *command = made
     _look(name, command, cluster, tmp_path)
     _fail_over(name, command, cluster, tmp_path)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_librdkafkas_admin_client_finds_the_next_controller(cluster: Cluster) -> None:
     """It looks up the controller only on connect or refresh, with Apache Kafka too, so the test forces a refresh.
     Requests that it sends before it notices the broken connection are lost, and it does not retry admin requests.

@@ -11,9 +11,9 @@ from tests.compat.clients.test_clients import Cluster, cluster
 
 __all__ = ["cluster"]
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.level("nightly")
 
-JAVA_IN_EVERY_RUN = "3.6.2"
+JAVA_IN_CI = ("3.6.2", "4.3.1")
 JAVA = (
     *("2.1.1", "2.2.2", "2.3.1", "2.4.1", "2.5.1", "2.6.3", "2.7.2", "2.8.2"),
     *("3.0.2", "3.1.2", "3.2.3", "3.3.2", "3.4.1", "3.5.2", "3.6.2", "3.7.2", "3.8.1", "3.9.1"),
@@ -56,15 +56,16 @@ def passed_checks(command: list[str], nodes: Cluster, folder: Path) -> list[str]
 
 @pytest.mark.parametrize(
     "version",
-    [pytest.param(version, marks=() if version == JAVA_IN_EVERY_RUN else pytest.mark.nightly) for version in JAVA],
+    [pytest.param(version, marks=pytest.mark.level("ci") if version in JAVA_IN_CI else ()) for version in JAVA],
 )
+@pytest.mark.needs("java")
 def test_java_client(version: str, cluster: Cluster, tmp_path: Path) -> None:
     command = java_with(tmp_path, f"org.apache.kafka:kafka-clients:{version}", NO_LOGGING)
     passed = passed_checks([*command, str(HERE / "old" / "OldClient.java"), cluster.bootstrap], cluster, tmp_path)
     assert passed == BASICS
 
 
-@pytest.mark.nightly
+@pytest.mark.needs("java")
 def test_kafkas_tools(cluster: Cluster, tmp_path: Path) -> None:
     artifacts = (f"org.apache.kafka:{name}:{TOOLS}" for name in ("kafka_2.13", "kafka-tools"))
     command = java_with(tmp_path, NO_LOGGING, *artifacts)
@@ -91,7 +92,7 @@ def test_kafkas_tools(cluster: Cluster, tmp_path: Path) -> None:
     output("kafka.admin.TopicCommand", "--delete")
 
 
-@pytest.mark.nightly
+@pytest.mark.needs("java")
 def test_spring_boot(cluster: Cluster, tmp_path: Path) -> None:
     *command, jars = java_with(
         tmp_path,
@@ -106,7 +107,6 @@ def test_spring_boot(cluster: Cluster, tmp_path: Path) -> None:
     assert passed == ["KafkaTemplate", "KafkaListener"]
 
 
-@pytest.mark.nightly
 @pytest.mark.parametrize("release", PYTHON)
 def test_python_client(release: str, cluster: Cluster, tmp_path: Path) -> None:
     program, missing = PYTHON[release]
@@ -115,7 +115,7 @@ def test_python_client(release: str, cluster: Cluster, tmp_path: Path) -> None:
     assert outcome.passed == [check for check in EVERYTHING if check not in missing], (outcome.failed, outcome.errors)
 
 
-@pytest.mark.nightly
+@pytest.mark.needs("go")
 def test_sarama(cluster: Cluster, tmp_path: Path) -> None:
     module = shutil.copytree(HERE / "go", tmp_path / "go")
     fetch(["go", "get", f"github.com/IBM/sarama@v{SARAMA}"], module)

@@ -13,12 +13,13 @@ import pytest
 import ottla
 from ottla.lab.cluster import Cluster
 from ottla.local.cluster import LocalCluster
-from tests.compat.clients.programs import BUILD_S, HERE, ROOT, built, fetch, go, java, node, python
+from tests.compat.clients.programs import BUILD_S, HERE, ROOT, built, fetch, go, java, node, python, with_needs
+from tests.needs import SHARED
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.level("nightly")
 
 RUN_S = 180
-KAFKA = ROOT.parent / "shared" / "tools" / "real-kafka"
+KAFKA = SHARED / "tools" / "real-kafka"
 SSLYZE = "sslyze==6.3.1"
 
 
@@ -61,7 +62,11 @@ def user_with_topic(cluster: Cluster) -> tuple[Any, str]:
 
 
 @pytest.mark.parametrize(
-    "name", ["confluent", "kafka_python", "aio", "faststream", "quix", "franz", "sarama", "kafkajs"]
+    "name",
+    [
+        pytest.param("confluent", marks=pytest.mark.level("ci")),
+        *with_needs(["kafka_python", "aio", "faststream", "quix", "franz", "sarama", "kafkajs"]),
+    ],
 )
 def test_a_client_produces_and_consumes(name: str, cluster: Cluster, tmp_path: Path) -> None:
     user, topic = user_with_topic(cluster)
@@ -70,15 +75,15 @@ def test_a_client_produces_and_consumes(name: str, cluster: Cluster, tmp_path: P
     )
 
 
+@pytest.mark.needs("java")
 def test_the_java_client_and_kafka_streams_use_the_written_file(cluster: Cluster, tmp_path: Path) -> None:
     user, topic = user_with_topic(cluster)
     command = [*java(HERE / "streams" / "pom.xml", tmp_path), str(HERE / "streams" / "Secure.java")]
     assert output([*command, Path(user.config_file).with_suffix(".properties"), topic]) == "secret\n"
 
 
+@pytest.mark.needs("java", "shared")
 def test_kafkas_tools_manage_users_and_rights(cluster: Cluster, folder: Path, tmp_path: Path) -> None:
-    if not KAFKA.exists():
-        pytest.skip(f"{KAFKA} is not there")
     admin, anna = folder / "clients" / "admin.properties", tmp_path / "anna.properties"
     anna.write_text(
         admin.read_text().replace('"admin"', '"anna"').replace(cluster.user("admin").password, "apples-and-pears")

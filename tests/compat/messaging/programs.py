@@ -9,8 +9,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-import pytest
-
 from tests.compat.clients.programs import BUILD_S, ROOT, fetch, go, node, tool
 
 HERE = Path(__file__).parent
@@ -167,22 +165,18 @@ def in_ruby(folder: Path) -> Programs:
 
 
 def in_php(folder: Path) -> Programs:
-    """Set up the PHP programs, which use HTTP. Skips without PHP and its curl extension."""
+    """Set up the PHP programs, which use HTTP."""
     php = tool("php")
-    if "curl" not in subprocess.check_output([php, "-m"], text=True).split():
-        pytest.skip("PHP has no extension curl (Debian's php-curl)")
     folder.mkdir()
     _write(folder, "php", "publish.php", "consume.php")
     return Programs(folder, [php, "publish.php"], [php, "consume.php"], "publish.php")
 
 
 def in_csharp(folder: Path) -> Programs:
-    """Build the C# programs, which need no packages. Skips if .NET is not installed."""
+    """Build the C# programs, which need no packages."""
     folder.mkdir()
     _write(folder, "csharp", "publish.cs", "consume.cs")
-    dotnet = shutil.which("dotnet")
-    if dotnet is None:
-        pytest.skip("there is no dotnet (conda-forge's dotnet-sdk)")
+    dotnet = tool("dotnet")
     # Disable the compiler's build servers, which would outlive the test.
     alone = ["env", "MSBUILDDISABLENODEREUSE=1", "UseSharedCompilation=false", f"HOME={folder}"]
     names = ("publish", "consume")

@@ -1,6 +1,5 @@
 """Applies the changes in "TLS and logins" of docs/grpc.md to a built publisher, and runs it against a secure node."""
 
-import os
 import re
 import subprocess
 from collections.abc import Sequence
@@ -11,8 +10,6 @@ from ottla.local.cluster import LocalCluster
 from tests.compat.clients.programs import BUILD_S
 from tests.compat.messaging.programs import PAGE, Programs, blocks
 from tests.timeouts import LIMIT_S
-
-SLOW_TO_COMPILE = (".ts", ".rs", ".cc", ".cs")
 
 
 def with_changes(source: str) -> str:
@@ -37,8 +34,6 @@ def check_secure_publisher(programs: Programs, listener: str) -> None:
     """Change and compile the publisher, which must then write its 100 records."""
     source = programs.folder / programs.source
     source.write_text(with_changes(source.read_text("utf-8")), "utf-8")
-    if source.suffix in SLOW_TO_COMPILE and not os.environ.get("OTTLA_ALL_LANGUAGES"):
-        return
     for command in programs.rebuild:
         subprocess.run(command, cwd=programs.folder, check=True, timeout=BUILD_S)
     trusting = ["env", "NODE_EXTRA_CA_CERTS=ca.pem"] if source.suffix == ".ts" else []

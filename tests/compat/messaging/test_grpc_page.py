@@ -28,7 +28,7 @@ from tests.compat.messaging.secure_publishers import check_secure_publisher
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 GROUP = "billing"
 
@@ -118,14 +118,14 @@ Reached = Callable[[Sequence[str]], AbstractContextManager[str]]
     ("built", "reached"),
     [
         (in_python, balanced),
-        pytest.param(in_python, listed, marks=pytest.mark.slow),
-        pytest.param(in_node, listed, marks=pytest.mark.slow),
-        pytest.param(in_typescript, balanced, marks=pytest.mark.slow),
-        pytest.param(in_go, balanced, marks=pytest.mark.slow),
-        pytest.param(in_java, balanced, marks=pytest.mark.slow),
-        pytest.param(in_rust, balanced, marks=pytest.mark.slow),
-        pytest.param(in_cpp, listed, marks=pytest.mark.slow),
-        pytest.param(in_ruby, listed, marks=pytest.mark.slow),
+        (in_python, listed),
+        pytest.param(in_node, listed, marks=pytest.mark.needs("node")),
+        pytest.param(in_typescript, balanced, marks=pytest.mark.needs("node")),
+        pytest.param(in_go, balanced, marks=pytest.mark.needs("go")),
+        pytest.param(in_java, balanced, marks=pytest.mark.needs("java")),
+        pytest.param(in_rust, balanced, marks=pytest.mark.needs("rust")),
+        pytest.param(in_cpp, listed, marks=pytest.mark.needs("cpp")),
+        pytest.param(in_ruby, listed, marks=pytest.mark.needs("ruby")),
     ],
 )
 def test_the_programs_of_the_page_go_on_when_nodes_and_workers_die(

@@ -12,10 +12,13 @@ from tests.compat.messaging.test_grpc_page import publishing, received, working
 from tests.compat.messaging.test_load_balancers import until
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.level("nightly")
 
 
-@pytest.mark.parametrize("built", [in_csharp, in_php])
+@pytest.mark.parametrize(
+    "built",
+    [pytest.param(in_csharp, marks=pytest.mark.needs("dotnet")), pytest.param(in_php, marks=pytest.mark.needs("php"))],
+)
 def test_the_programs_over_http_go_on_when_nodes_and_workers_die(
     built: Callable[[Path], Programs], tmp_path: Path
 ) -> None:

@@ -16,7 +16,7 @@ from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import SILENCE_S, running
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy")]
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:

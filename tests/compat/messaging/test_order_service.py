@@ -1,6 +1,6 @@
 """An order service in Go, Node and Java behind nginx and haproxy, while nodes and workers die one after the other.
 
-Its programs are those of docs/grpc.md. `OTTLA_SOAK=10` brings a hundred faults.
+Its programs are those of docs/grpc.md. `OTTLA_TEST_SCALE=10` brings a hundred faults.
 """
 
 import asyncio
@@ -25,13 +25,13 @@ from tests.compat.messaging.test_grpc_page import GROUP, Worker, publishing, rec
 from tests.compat.messaging.test_load_balancers import shown
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import running
-from tests.soak import histories
+from tests.seeds import scaled
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node", "java")]
 
 TOPIC = "orders"
-FAULTS = histories(10)
+FAULTS = scaled(10)
 A_SETTLING = 10
 """The number of faults between two checks that all records have been processed."""
 SILENCE_S = 60.0

@@ -16,13 +16,13 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
-from tests.compat.clients.programs import node, tool
+from tests.compat.clients.programs import node
 from tests.compat.messaging.programs import blocks
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 CONNECT = Path(__file__).parent / "connect"
 PUBLISHES, PULLS = blocks("sh")
@@ -81,15 +81,15 @@ def test_curl_publishes_at_each_node(cluster: LocalCluster) -> None:
 
 
 @pytest.mark.usefixtures("orders")
+@pytest.mark.needs("jq")
 def test_a_script_processes_each_available_record_once(cluster: LocalCluster) -> None:
-    tool("jq")
     for each in cluster.nodes:
         in_shell(each, PUBLISHES)
         assert in_shell(each, PULLS) == "apple hello\n"
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("orders")
+@pytest.mark.needs("node")
 def test_the_client_of_connect_publishes_and_understands_refusals(cluster: LocalCluster, tmp_path: Path) -> None:
     """In protobuf and JSON, compressed and not."""
     command = node(CONNECT, tmp_path)

@@ -14,7 +14,7 @@ from tests.compat.messaging.secure_publishers import publish_securely
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 
 MODULE = Path(__file__).parent / "go"
 GRPCURL = "github.com/fullstorydev/grpcurl/cmd/grpcurl"

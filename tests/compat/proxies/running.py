@@ -1,7 +1,5 @@
 """nginx and haproxy with configurations that a page shows."""
 
-import os
-import shutil
 import socket
 import subprocess
 import time
@@ -9,8 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
+from tests.compat.clients.programs import tool
 from tests.timeouts import LIMIT_S
 
 SILENCE_S = 12
@@ -37,10 +34,8 @@ http {{
 
 @contextmanager
 def running(proxy: str, shown: str, port: int, folder: Path) -> Iterator[None]:
-    """Run a proxy at a port with a documented configuration. Skips if the proxy is not installed."""
-    program = shutil.which(proxy, path=f"{os.environ['PATH']}:/usr/sbin")
-    if program is None:
-        pytest.skip(f"there is no {proxy} (Debian's package of this name)")
+    """Run a proxy at a port with a documented configuration."""
+    program = tool(proxy)
     config = folder / "config"
     if proxy == "nginx":
         config.write_text(NGINX.format(folder=folder, silence_s=SILENCE_S, shown=shown))

@@ -24,7 +24,7 @@ from tests.compat.messaging.programs import blocks
 from tests.compat.proxies.running import running
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node")]
 
 HERE = Path(__file__).parent
 PROTO = ROOT / "proto"

@@ -28,7 +28,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import java
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("java")]
 
 HERE = Path(__file__).parent
 RECORDS = 500

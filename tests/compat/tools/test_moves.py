@@ -17,7 +17,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import go, java
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = pytest.mark.level("nightly")
 
 HERE = Path(__file__).parent
 TOOL = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand"
@@ -71,6 +71,7 @@ async def _settings(bootstrap: str, topic: str) -> dict[str, str]:
         return dict(found.configs)
 
 
+@pytest.mark.needs("java")
 def test_kafkas_tool_moves_partitions_with_a_throttle(cluster: LocalCluster, tmp_path: Path) -> None:
     asyncio.run(_fill(cluster.bootstrap, "moves"))
     moves = tmp_path / "moves.json"
@@ -93,6 +94,7 @@ def test_kafkas_tool_moves_partitions_with_a_throttle(cluster: LocalCluster, tmp
     assert [key for key in left if "throttled" in key] == []
 
 
+@pytest.mark.needs("go")
 def test_topicctl_makes_changes_and_moves_a_topic(cluster: LocalCluster, tmp_path: Path) -> None:
     tool = go(HERE / "topicctl", TOPICCTL, tmp_path / "topicctl")
     harness, topic = tmp_path / "cluster.yaml", tmp_path / "topic.yaml"

@@ -18,8 +18,7 @@ def test_every_advertised_version_was_recorded() -> None:
     assert set(cases()) - recorded().keys() == set()
 
 
-@pytest.mark.integration
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_every_version_has_kafkas_outcome(tmp_path: Path) -> None:
     base_port = free_base_port(1, random.Random())
     cluster = LocalCluster.init(tmp_path / "cluster", nodes=1, base_port=base_port, settings=SETTINGS | KAFKA_TIMEOUTS)

@@ -19,8 +19,6 @@ from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.local.cluster import LocalCluster
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 FORKED = """
 import os, sys, ottla.sync
 bootstrap, when = sys.argv[1:]
@@ -133,7 +131,7 @@ def _in_the_end(attempt: Callable[[], object]) -> None:
             return
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_records_without_a_key_are_spread(cluster: LocalCluster) -> None:
     _create(cluster, "keyless", partitions=3)
     with ottla.sync.Producer(cluster.bootstrap) as producer:

@@ -12,7 +12,7 @@ from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import filled, quick_cluster
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture(scope="module")

@@ -9,7 +9,7 @@ from ottla import Admin, Consumer, Producer
 from ottla.local.cluster import LocalCluster
 from tests.integration.load import full_isr, leader
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 LIMIT_S = 60.0
 

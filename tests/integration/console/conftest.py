@@ -10,14 +10,12 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import Browser
 
-from tests.integration.console.tab import CHROMIUM, ConsoleTab, launched_browser
+from tests.integration.console.tab import ConsoleTab, launched_browser
 
 
 @pytest.fixture(scope="module")
 def browser() -> Iterator[Browser]:
     """Headless Chromium."""
-    if not CHROMIUM:
-        pytest.skip("no Chromium here (Debian: apt-get install chromium)")
     with launched_browser() as launched:
         yield launched
 

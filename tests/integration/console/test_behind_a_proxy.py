@@ -18,7 +18,7 @@ from tests.integration.console.tab import ConsoleTab
 from tests.timeouts import LONG_LEASE
 from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 
 PREFIX = "/tools/ottla"
 GROUP = "team/hung"

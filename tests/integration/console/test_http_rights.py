@@ -23,7 +23,7 @@ from tests.integration.console.operations_client import OperationAnswer, Operati
 from tests.integration.console.route_samples import sample_request
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 SETTINGS = {"offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0", "lab.enable": "true"}
 NAMES, MISSING = {"topic": "payroll", "group": "bank"}, {"topic": "absent", "group": "nothing"}

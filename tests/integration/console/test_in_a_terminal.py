@@ -20,7 +20,7 @@ import pytest
 from ottla.lab.waiting import ConditionWait
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 ORDINARY_SCREEN = re.escape("\x1b[?1049l")
 

@@ -21,7 +21,7 @@ from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 
 
 @pytest.fixture(scope="module")

@@ -26,7 +26,7 @@ from tests.integration.console.tab import ConsoleTab
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S, LONG_LEASE
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 START_MS = time.time_ns() // 10**6 - 3_600_000
 HOSTILE = b'{"id": 12345678901234567890123, "name": "<img src=x onerror=alert(1)>\xe2\x80\xaegpj.exe"}'
@@ -120,6 +120,7 @@ def test_an_explosive_filter_ends_only_the_worker_for_filters(node: LocalCluster
     assert len(search(node, "long", filter="size(value) > 5")[0]) == 1
 
 
+@pytest.mark.needs("chromium")
 def test_a_million_records_are_searched_with_progress_and_cancel(node: LocalCluster, tab: ConsoleTab) -> None:
     create_topic(node, "million")
     usual = batch_of((b'{"id":%d,"status":"paid"}' % each for each in range(10_000)), START_MS, Compression.LZ4)
@@ -166,6 +167,7 @@ def producing(node: LocalCluster, topic: str) -> Iterator[list[int]]:
         thread.join()
 
 
+@pytest.mark.needs("chromium")
 def test_a_tail_follows_holds_and_pauses_without_losing_count(node: LocalCluster, tab: ConsoleTab) -> None:
     create_topic(node, "ticks", 3)
     tab.visit(node.nodes[0].http, "/topics/ticks/messages")
@@ -197,6 +199,7 @@ def test_a_tail_follows_holds_and_pauses_without_losing_count(node: LocalCluster
     )
 
 
+@pytest.mark.needs("chromium")
 def test_a_record_is_produced_linked_resent_and_downloaded(node: LocalCluster, tab: ConsoleTab) -> None:
     create_topic(node, "orders")
     with Producer(node.bootstrap) as producer:

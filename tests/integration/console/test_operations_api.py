@@ -16,7 +16,7 @@ from tests.integration.console.failing_app import running_app
 from tests.integration.console.operations_client import OperationsClient, running_secure_node
 from tests.integration.console.tab import NEXT_FRAME, ConsoleTab
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 SETTINGS = {
     "offsets.topic.num.partitions": "1",
@@ -158,6 +158,7 @@ def test_a_user_gets_nothing_that_was_read_for_another(watcher: OperationsClient
         assert watcher.ask(method, path).status == 403, path
 
 
+@pytest.mark.needs("chromium")
 def test_pages_offer_no_action_without_its_right(
     api: OperationsClient, failed_cards: list[str], tab: ConsoleTab
 ) -> None:

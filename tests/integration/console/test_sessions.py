@@ -17,7 +17,7 @@ from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 SESSION = "/api/v1/session"
 NODES = (1, 2, 3)
@@ -134,6 +134,7 @@ def fill_login_form(tab: ConsoleTab, user: str, password: str) -> None:
     tab.page.get_by_role("button", name="Log in").click()
 
 
+@pytest.mark.needs("chromium")
 def test_a_user_logs_in_sees_only_allowed_actions_and_logs_out(console: SecureConsole, tab: ConsoleTab) -> None:
     tab.expects_failed_requests = True
     tab.visit(console.address(1), "/topics", "https")
@@ -152,6 +153,7 @@ def test_a_user_logs_in_sees_only_allowed_actions_and_logs_out(console: SecureCo
 
 
 @pytest.mark.parametrize("fault", ["pause", "kill"])
+@pytest.mark.needs("chromium")
 def test_the_page_continues_on_another_host_when_its_node_fails(
     console: SecureConsole, tab: ConsoleTab, fault: str
 ) -> None:

@@ -23,7 +23,7 @@ from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 CANARY = "canary-7f3a9c"
 SECRETS = {
@@ -136,6 +136,7 @@ def log_in(tab: ConsoleTab, console: SecureConsole, user: str, password: str) ->
     assert tab.context.request.post(f"https://{console.address(2)}/api/v1/session", data=body).ok
 
 
+@pytest.mark.needs("chromium")
 def test_the_clients_page_shows_software_throttling_and_errors(console: SecureConsole, tab: ConsoleTab) -> None:
     access = console.cluster.admin_access()
     assert not isinstance(access, str)
@@ -162,6 +163,7 @@ def test_top_prints_the_overview(console: SecureConsole) -> None:
     assert all(each in lines for each in ("serving", "ack p99")), lines
 
 
+@pytest.mark.needs("chromium")
 def test_pages_and_commands_continue_without_a_node(console: SecureConsole, tab: ConsoleTab, tmp_path: Path) -> None:
     log_in(tab, console, "anna", PASSWORD)
     tab.visit(console.address(2), "/?range_s=60", "https")

@@ -19,7 +19,7 @@ from tests.integration.console.failing_app import running_app
 from tests.integration.console.tab import TIME_ZONE, ConsoleTab
 from tests.timeouts import LONG_LEASE
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 
 MADE_UP_STREAM = """(event) => {
     const [original, data] = [fetch, new TextEncoder().encode(`data: ${JSON.stringify(event)}\\n\\n`)];
@@ -71,6 +71,7 @@ def rows(within: Page | Locator, table: str) -> Locator:
     return within.get_by_role("table", name=table, exact=True).locator("tbody tr[aria-rowindex]")
 
 
+@pytest.mark.level("ci")
 def test_a_topic_is_created_configured_truncated_and_deleted(cluster: LocalCluster, tab: ConsoleTab) -> None:
     page = tab.page
     tab.visit(cluster.node(1).http, "/topics")

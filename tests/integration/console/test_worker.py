@@ -29,7 +29,7 @@ from tests.integration.console.secure_console import SecureConsole, running_secu
 from tests.integration.console.threads import run_in_thread
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 MESSAGES = "/api/v1/topics/payroll/messages"
 ADMIN = Caller("User:admin", "192.0.2.1", "", "HTTP")

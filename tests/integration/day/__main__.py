@@ -8,8 +8,6 @@ import sys
 import tempfile
 from pathlib import Path
 
-import pytest
-
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.day.day import DAY_S, Day
@@ -25,7 +23,7 @@ def main() -> int:
     options = parser.parse_args()
     try:
         postgres = Postgres.found()
-    except pytest.skip.Exception as error:
+    except FileNotFoundError as error:
         print(error, file=sys.stderr)
         return 1
     folder = Path(tempfile.mkdtemp(prefix="ottla-day-"))

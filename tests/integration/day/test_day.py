@@ -13,7 +13,7 @@ DAY_S = 120.0
 """`make day` takes ten minutes."""
 FAULTS_MIN = 10
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("postgresql")]
 
 
 def test_a_day_in_the_life_of_a_shop(own_cluster: LocalCluster, tmp_path: Path) -> None:

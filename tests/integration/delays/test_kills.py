@@ -16,7 +16,7 @@ from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.local.cluster import LocalCluster
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 RECORDS = 500
 AHEAD = timedelta(seconds=5)

@@ -14,7 +14,7 @@ RECORDS = 200
 DELAY = timedelta(seconds=3)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_delayed_records_arrive_later_and_in_order(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=3)
 
@@ -35,7 +35,7 @@ def test_delayed_records_arrive_later_and_in_order(ottla_cluster: Cluster) -> No
     assert [each.value for each in found] == [b"now", *(b"%d" % each for each in range(RECORDS))]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_delayed_records_work_without_asyncio(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic()
     with ottla.sync.Producer(ottla_cluster.grpc) as producer:

@@ -1,7 +1,7 @@
 """Ten minutes with clients that do everything wrong, while nodes are restarted one after the other.
 
-The restarts end after half of the time, because a restart would hide a leak. OTTLA_ENDURANCE_S sets another duration in
-seconds.
+The restarts end after half of the time, because a restart would hide a leak. OTTLA_TEST_ENDURANCE_S sets another
+duration in seconds.
 """
 
 import itertools
@@ -31,7 +31,7 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc
 from tests.timeouts import LIMIT_S
 
-DURATION_S = float(os.environ.get("OTTLA_ENDURANCE_S", "600"))
+DURATION_S = float(os.environ.get("OTTLA_TEST_ENDURANCE_S", "600"))
 FIRST_S = min(60.0, DURATION_S / 4)
 """Memory at the end is compared with this first part, in which no node is restarted."""
 GROWTH_MAX = 1.2
@@ -42,7 +42,7 @@ BAD_LIFE_S = 2.0, 10.0
 TOPIC, PARTITIONS = "kept", 6
 PAUSE_S = 0.02
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(DURATION_S + 5 * LIMIT_S)]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(DURATION_S + 5 * LIMIT_S)]
 
 
 def start_nodes(cluster: LocalCluster) -> None:

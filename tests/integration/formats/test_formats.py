@@ -17,7 +17,7 @@ from tests.integration.groups_lab import until
 from tests.integration.operations.commands import ottla as command
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("ci")
 
 RECORDED = sorted(Path(__file__).parent.glob("*.tar.xz"))
 

@@ -73,7 +73,7 @@ def test_a_nack_holds_back_its_key_alone(ottla_cluster: Cluster, listeners: list
     stream.cancel()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_record_waits_in_the_retry_log_while_its_consumers_change(
     ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:
@@ -308,7 +308,7 @@ def test_a_record_that_the_client_does_not_take_becomes_a_dead_letter_and_others
     stream.cancel()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(ottla_cluster: Cluster) -> None:
     """The client's real size limit is lower than it declared. gRPC ends the call without telling the node why."""
     topic, group = ottla_cluster.topic(partitions=2), ottla_cluster.group()
@@ -336,7 +336,7 @@ def test_a_record_that_ends_each_stream_is_given_up_and_its_neighbours_are_not(o
     assert max(seen.values()) <= 3
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_apps_and_streams_share_a_group(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """An app gets a stream's pending retries, in order per key."""
     topic, group = ottla_cluster.topic(partitions=1), ottla_cluster.group()

@@ -108,7 +108,7 @@ def test_a_stream_takes_records_for_now_and_for_later(ottla_cluster: Cluster, li
     assert sorted(found, key=lambda number: number % 2) == [*range(0, 100, 2), *range(1, 100, 2)]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_the_pages_program_does_what_it_says(
     ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,7 +122,7 @@ def test_the_pages_program_does_what_it_says(
     assert found == [b"your table is ready", b"how was it?"]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.ottla(fresh=True)
 def test_delayed_records_arrive_once_when_their_coordinator_dies(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     """The node that stores the records is killed while they are published, and its successor while they are due."""

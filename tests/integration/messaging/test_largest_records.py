@@ -35,7 +35,7 @@ def opened(listener: Any, group: str, topic: str) -> Stream:
 
 
 # With its copies on three in-memory disks, `make test` would not fit into 2 GB.
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_the_largest_record_is_delivered_and_can_be_given_up(ottla_cluster: Cluster) -> None:
     limit = str(MAX_MESSAGE_BYTES)
     topic = ottla_cluster.topic(partitions=1, configs={"max.message.bytes": limit})

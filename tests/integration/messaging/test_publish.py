@@ -108,7 +108,7 @@ def test_a_repeat_waits_for_the_same_commit(ottla_cluster: Cluster, listeners: l
     assert places(publish_with_retries(listeners, 0, request(topic, "two"))) == [(0, 1)]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_thousand_requests_are_stored_once_when_nodes_die(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic = ottla_cluster.topic(partitions=3)
     done = itertools.count()
@@ -144,7 +144,7 @@ def _in_order(found: Sequence[ConsumerRecord], each: int) -> None:
     assert all(numbers == list(range(each)) for numbers in by_key.values()), by_key
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_stream_is_answered_in_order_and_goes_on_over_a_failover(
     ottla_cluster: Cluster, listeners: list[Any]
 ) -> None:

@@ -115,7 +115,7 @@ def test_many_polls_share_the_records(ottla_cluster: Cluster, listeners: list[An
     assert sorted(found, key=int) == [str(each) for each in range(20)]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_polls_above_the_limit_are_rejected_and_others_are_served(ottla_cluster: Cluster, listeners: list[Any]) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     request = pb.PullRequest(group=group, topics=[topic], max_records=1, max_wait_ms=WAIT_MS_MAX, text=True)

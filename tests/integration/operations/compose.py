@@ -4,7 +4,6 @@ import asyncio
 import fcntl
 import os
 import shlex
-import shutil
 import subprocess
 import tempfile
 import time
@@ -12,8 +11,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-import pytest
-
+from tests.needs import succeeds
 from tests.timeouts import LIMIT_S
 
 ROOT = Path(__file__).parents[3]
@@ -116,18 +114,6 @@ def _said(*words: str) -> str:
     return done.stdout.decode()
 
 
-def _works(*words: str) -> bool:
-    return shutil.which(words[0]) is not None and (
-        subprocess.run(words, check=False, capture_output=True).returncode == 0
-    )
-
-
 def _program() -> list[str]:
-    """`docker compose` (v2) or `docker-compose` (v1); skips where there is neither, or no engine."""
-    if not _works("docker", "info"):
-        pytest.skip("no Docker engine answers here")
-    if _works("docker", "compose", "version"):
-        return ["docker", "compose"]
-    if _works("docker-compose", "version"):
-        return ["docker-compose"]
-    pytest.skip("neither `docker compose` nor `docker-compose` is installed")
+    """Return `docker compose` (v2), or else `docker-compose` (v1)."""
+    return ["docker", "compose"] if succeeds("docker", "compose", "version") else ["docker-compose"]

@@ -23,7 +23,7 @@ from tests.integration.load import full_isr, leader
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 PROJECT = "ottla-test"
 LARGE = 55 << 20
@@ -62,6 +62,7 @@ def _kafka_values(topic: str, count: int) -> list[bytes]:
         consumer.close()
 
 
+@pytest.mark.level("ci")
 def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
     async def run() -> None:
         await compose.until("healthy", (1, 2, 3))
@@ -186,7 +187,7 @@ def _large_fetch(topic: str) -> bytes:
 
 
 def test_twelve_large_readers_wait_and_nobody_is_killed(compose: Compose) -> None:
-    """Row 50: unread responses could take 256 MB, regardless of the container's memory limit."""
+    """Unread responses could take 256 MB, regardless of the container's memory limit."""
     name = f"{PROJECT}-small"
     limits = ("--memory", "256m", "--memory-swap", "256m")
     docker("run", "-d", "--name", name, *limits, "-p", "9092:9092", "ottla")

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.operations.compose import ROOT, Compose, removed_afterwards
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 PROJECT = "ottla-grown"
 HOST = "127.0.0.3"
@@ -51,7 +51,6 @@ def _read(consumer: confluent_kafka.Consumer, count: int) -> list[int]:
 
 
 def test_one_node_becomes_three_by_an_edit_and_groups_outlive_it(compose: Compose, of_one: Compose) -> None:
-    """Rows 40 and 45."""
     compose("down", "-v")
     of_one("up", "-d", "node1")
     asyncio.run(of_one.until("healthy", (1,)))

@@ -12,7 +12,7 @@ from tests.integration.operations.clients import working
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(1500), pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(1500)]
 
 PROJECT = "ottla-procedures"
 HOST = "127.0.0.4"
@@ -84,7 +84,6 @@ def test_all_nodes_get_new_addresses_at_once(compose: Compose, moved: Compose) -
 
 
 def test_a_majority_loses_its_volumes_and_the_survivor_is_recovered(compose: Compose) -> None:
-    """Rows 46 and 51."""
 
     async def run() -> None:
         async with working(GRPC, KAFKA):

@@ -20,7 +20,7 @@ from tests.integration.groups_lab import until
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 HOST = "127.0.0.29"
 SECURE = ROOT / "docker-compose.secure.yml"

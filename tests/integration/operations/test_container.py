@@ -14,7 +14,7 @@ from ottla.testing import OttlaContainer
 from tests.integration.operations.compose import Compose, build, docker
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.extended]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 
 @pytest.fixture(scope="module", autouse=True)

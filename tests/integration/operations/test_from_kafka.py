@@ -13,7 +13,7 @@ from ottla.local.ports import free_base_port
 from tests.integration.operations.compose import ROOT, Compose, build
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.compose, pytest.mark.timeout(900), pytest.mark.nightly]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 
 def test_the_compose_file_of_the_page_serves_kafka_clients(tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ from ottla.local.ports import free_base_port
 from tests.integration.operations.commands import ottla, until_ottla_says
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture
@@ -33,7 +33,7 @@ def _folder(node: LocalNode) -> Path:
 
 
 def test_one_node_becomes_three_by_an_edit_of_the_list(cluster: LocalCluster) -> None:
-    """Row 40 and 45. Afterwards, the topic survives the loss of the first node."""
+    """Afterwards, the topic survives the loss of the first node."""
     first = cluster.node(1)
     listed = str(first.settings()["controller.quorum.voters"])
     whole = first.config.read_text(encoding="utf-8")
@@ -55,7 +55,6 @@ def test_one_node_becomes_three_by_an_edit_of_the_list(cluster: LocalCluster) ->
 
 
 def test_a_lost_folder_and_then_a_lost_majority(cluster: LocalCluster) -> None:
-    """Rows 46 and 51."""
     asyncio.run(cluster.up())
     ottla(cluster, "topics create orders")
     cluster.kill(2)

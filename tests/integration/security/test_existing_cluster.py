@@ -14,7 +14,7 @@ from tests.integration.security.login_node import LoginNode
 from tests.integration.security.tls_cluster import write_toml
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 OLDER_RELEASE = """
 from ottla.kraft.metadata import cluster_state

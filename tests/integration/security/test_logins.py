@@ -34,7 +34,7 @@ from tests.integration.security.login_node import ADMIN_PASSWORD, CANARY, LoginN
 from tests.integration.security.tls_cluster import write_toml
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 MECHANISMS = ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER")
 PASSWORD = f"{CANARY}-of-bob, with ü"

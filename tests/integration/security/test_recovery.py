@@ -21,7 +21,7 @@ from tests.integration.security.login_node import ADMIN_PASSWORD, CANARY, LoginN
 from tests.integration.security.tls_cluster import write_toml
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture(scope="module")

@@ -4,7 +4,6 @@ import json
 import os
 import random
 import re
-import shutil
 import signal
 import stat
 import subprocess
@@ -20,10 +19,10 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
 from tests.integration.test_monitoring import Prometheus
-from tests.mutants.table import ROOT
 from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 REFUSALS = ("ottla: ", "denied: ")
 
@@ -155,7 +154,7 @@ def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) ->
     assert "not a valid amount" in terminal.run("ottla dead-letters list billing --json")
 
 
-@pytest.mark.skipif(shutil.which("prometheus") is None, reason="no prometheus here")
+@pytest.mark.needs("prometheus")
 def test_prometheus_logs_in(terminal: Terminal) -> None:
     cluster = terminal.cluster
     terminal.run("mkdir login && cp ottla-data/certs/ca.pem login && echo a-long-password > login/password")

@@ -10,7 +10,7 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.passwords import PasswordVerifier
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def test_handshakes_and_logins_happen_before_a_failover(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from tests.certificates import new_certificates
 from tests.integration.security.tls_cluster import MUTUAL_TLS, TlsCluster, write_toml
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture(scope="module")

@@ -18,7 +18,7 @@ from tests.certificates import certificate_in, client_context
 from tests.integration.security.tls_cluster import MUTUAL_TLS, TLS_FOR_ALL, TLS_FOR_CLIENTS, TlsCluster
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 MIGRATION = {"peer.tls.migration": "true"}
 ROTATIONS = 100

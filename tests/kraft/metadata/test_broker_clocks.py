@@ -1,4 +1,4 @@
-"""The controller detects wrong clocks (row 48)."""
+"""The controller detects wrong clocks."""
 
 import pytest
 

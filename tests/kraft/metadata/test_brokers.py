@@ -142,7 +142,7 @@ def _in_isrs(lab: Lab, node_id: int) -> int:
 
 
 def test_a_dead_broker_leaves_thousands_of_isrs_in_steps() -> None:
-    """Row 36: brokers can serve requests while they apply the changes."""
+    """Brokers can serve requests while they apply the changes."""
     lab = Lab(3)
     _with_many(lab, 3)
     lab.unsettled = {1}

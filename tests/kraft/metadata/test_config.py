@@ -301,7 +301,7 @@ def test_an_unknown_compression_type_is_rejected() -> None:
 
 
 def test_cluster_wide_settings_in_a_nodes_file_are_ignored() -> None:
-    """Row 45: the number of replicas of a new topic depended on which node was the controller."""
+    """The number of replicas of a new topic depended on which node was the controller."""
     static = {"default.replication.factor": "3", "log.retention.ms": "5"}
     image = MetadataImage()
     found = config_layers(image, static=static)

@@ -5,7 +5,6 @@ the same image as the whole log (R10).
 from contextlib import suppress
 from uuid import UUID
 
-import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -34,7 +33,7 @@ from ottla.kraft.metadata.requests import (
 )
 from tests.kraft.metadata.invariants import check_snapshot
 from tests.kraft.metadata.lab import EVERYBODY, Lab
-from tests.soak import histories
+from tests.seeds import scaled
 
 NODES = (1, 2, 3, 4, 5)
 nodes = st.sampled_from(NODES)
@@ -198,9 +197,9 @@ class ControllerMachine(RuleBasedStateMachine):
         assert suffix.apply(last, 1) == self.lab.image
 
 
-TestController = pytest.mark.sampled(ControllerMachine.TestCase)
+TestController = ControllerMachine.TestCase
 TestController.settings = settings(
-    max_examples=histories(75),
+    max_examples=scaled(75),
     stateful_step_count=40,
     deadline=None,
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],

@@ -71,7 +71,7 @@ def test_a_preferred_leader_that_is_not_in_sync_is_not_elected() -> None:
 
 
 def test_brokers_with_full_disks_lead_only_partitions_without_another_leader() -> None:
-    """Row 17: leaderships move to brokers with free disk space."""
+    """Leaderships move to brokers with free disk space."""
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.create("alone", (1,))

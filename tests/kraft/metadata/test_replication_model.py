@@ -13,7 +13,6 @@ import contextlib
 from dataclasses import dataclass, field
 from uuid import UUID
 
-import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
@@ -36,7 +35,7 @@ from ottla.kraft.metadata.requests import (
     UnregisterBrokerRequest,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
-from tests.soak import histories
+from tests.seeds import scaled
 
 NODES = (1, 2, 3, 4)
 nodes = st.sampled_from(NODES)
@@ -368,9 +367,9 @@ def _common(one: list[Entry], other: list[Entry]) -> int:
     return count
 
 
-TestReplication = pytest.mark.sampled(ReplicationMachine.TestCase)
+TestReplication = ReplicationMachine.TestCase
 TestReplication.settings = settings(
-    max_examples=histories(200), stateful_step_count=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
+    max_examples=scaled(200), stateful_step_count=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )
 
 

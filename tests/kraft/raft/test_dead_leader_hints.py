@@ -6,7 +6,7 @@ from ottla.kraft.raft.messages import AppendEntries
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 
 @pytest.mark.parametrize("voters", [3, 5])
@@ -49,7 +49,7 @@ def _has_committed(simulation: Simulation) -> bool:
     return leader.commit_index >= leader._core.term_start_index
 
 
-@pytest.mark.parametrize("seed", range(histories(10)))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_a_wrong_hint_to_one_follower_does_not_depose_the_leader(seed: int) -> None:
     simulation = Simulation(seed)
     leader = simulation.wait_for_leader()

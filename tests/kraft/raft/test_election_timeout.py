@@ -1,4 +1,4 @@
-"""Row 49: a busy machine causes no elections, and a leader still steps down before a voter may start one."""
+"""A busy machine causes no elections, and a leader still steps down before a voter may start one."""
 
 from ottla.kraft.raft.election_timeout import GRACE_MS, HELD_UP_MS, min_election_timeout_ms
 from ottla.kraft.raft.messages import AppendEntriesResponse

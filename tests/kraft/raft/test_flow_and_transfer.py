@@ -9,7 +9,7 @@ from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, Requ
 from ottla.kraft.raft.ready import FollowerLostDataFact, Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 
 def _leading(*voters: int, **settings: Any) -> Bench:
@@ -179,7 +179,7 @@ def test_only_the_leader_can_make_a_follower_start_an_election() -> None:
     assert only(bench.receive(TimeoutNow(3, 1, 1)), RequestVote) == []
 
 
-@pytest.mark.parametrize("seed", range(histories(20)))
+@pytest.mark.parametrize("seed", seeds(20))
 def test_a_transfer_takes_a_few_round_trips(seed: int) -> None:
     simulation = Simulation(seed)
     leader = simulation.wait_for_leader()

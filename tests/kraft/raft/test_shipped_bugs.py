@@ -17,7 +17,7 @@ from ottla.kraft.raft.messages import (
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, entries_of, only
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 LINKS_OF_THREE = [(a, b) for a in range(3) for b in range(3) if a != b]
 
@@ -249,7 +249,7 @@ BRIDGE = ((0, 1), (0, 2), (1, 2), (2, 3), (2, 4), (3, 4))
 STAR = ((0, 1), (0, 2), (0, 3), (0, 4))
 
 
-@pytest.mark.parametrize("seed", range(histories(10)))
+@pytest.mark.parametrize("seed", seeds(10))
 @pytest.mark.parametrize("links", [CHAIN, BRIDGE, STAR], ids=["chain", "bridge", "star"])
 def test_r7_if_one_node_reaches_a_majority_there_is_a_stable_leader(
     links: tuple[tuple[int, int], ...], seed: int
@@ -267,7 +267,7 @@ def test_r7_if_one_node_reaches_a_majority_there_is_a_stable_leader(
     assert simulation.ghost.last_committed >= committed + 29
 
 
-@pytest.mark.parametrize("seed", range(histories(10)))
+@pytest.mark.parametrize("seed", seeds(10))
 def test_r7_a_follower_that_is_disconnected_only_from_the_leader_does_not_depose_it(seed: int) -> None:
     """Cloudflare, 2 November 2020: six hours of elections."""
     simulation = Simulation(seed)
@@ -303,7 +303,7 @@ def test_r8_requesting_pre_votes_changes_no_durable_state() -> None:
     assert (bench.node.term, len(bench.persists)) == (3, persists)
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_r8_a_node_that_returns_after_a_long_isolation_causes_no_election() -> None:
     simulation = Simulation(3)
     leader = simulation.wait_for_leader()
@@ -362,7 +362,7 @@ ADD = list(ChangeKind).index(ChangeKind.PROMOTE)
 REMOVE = list(ChangeKind).index(ChangeKind.REMOVE)
 
 
-@pytest.mark.parametrize("seed", range(histories(12)))
+@pytest.mark.parametrize("seed", seeds(12))
 @pytest.mark.parametrize(
     ("first", "second"),
     [((ADD, 4), (REMOVE, 3)), ((ADD, 4), (ADD, 5)), ((REMOVE, 3), (REMOVE, 2))],

@@ -11,10 +11,10 @@ from hypothesis import strategies as st
 
 from tests.kraft.raft.schedules import Act, random_acts
 from tests.kraft.raft.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 ACTS = 80
-SEEDS = histories(600)
+SEEDS = 600
 SEEDS_PER_TEST = 50
 
 
@@ -28,7 +28,7 @@ def simulate(seed: int) -> Simulation:
     return simulation
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, SEEDS_PER_TEST))
+@pytest.mark.parametrize("first", seeds(SEEDS, step=SEEDS_PER_TEST))
 def test_random_schedules_keep_all_invariants_and_converge(first: int) -> None:
     committed = reads = events = lost = 0
     for seed in range(first, first + SEEDS_PER_TEST):
@@ -90,7 +90,7 @@ schedules = st.lists(
 )
 
 
-@settings(max_examples=150, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
+@settings(max_examples=150, deadline=None, suppress_health_check=list(HealthCheck))
 @given(schedule=schedules, seed=st.integers(0, 1000))
 def test_schedules_of_hypothesis_keep_all_invariants_and_converge(schedule: list[Act], seed: int) -> None:
     simulation = Simulation(seed, voters=3, spares=NODES - 3)

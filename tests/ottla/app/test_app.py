@@ -212,7 +212,7 @@ def test_a_retry_log_gets_the_partitions_of_its_topic(ottla_cluster: Cluster) ->
     asyncio.run(work())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_scheduled_function_runs_once_for_all_workers(ottla_cluster: Cluster) -> None:
     group, topic = ottla_cluster.group(), ottla_cluster.topic()
     runs: list[datetime] = []

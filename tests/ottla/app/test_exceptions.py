@@ -200,7 +200,7 @@ PLACES = [
 ]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize("place", PLACES, ids=lambda place: place.__name__)
 def test_an_exception_fails_one_record_and_no_other(place: Callable[..., None]) -> None:
     check, app, handled = Raising(), App("billing", encoders={}), list[bytes | None]()

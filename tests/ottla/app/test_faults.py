@@ -10,7 +10,7 @@ import pytest
 
 from ottla import App, DeadLetter, DeadLetters, Exponential, Message, Retry
 from ottla.lab.cluster import Cluster
-from tests.soak import histories
+from tests.seeds import seeds
 from tests.timeouts import LIMIT_S
 
 KEYS, RECORDS = 20, 600
@@ -56,10 +56,9 @@ async def through_deaths(cluster: Cluster, shop: Shop) -> None:
         await cluster.until(partial(shop.has, RECORDS), timeout=LIMIT_S)
 
 
-@pytest.mark.extended
-@pytest.mark.sampled
+@pytest.mark.level("nightly")
 def test_a_leader_dies_while_keys_are_stored_for_retry(ottla_cluster: Cluster) -> None:
-    for seed in range(histories(2)):
+    for seed in seeds(2):
         shop = Shop(seed)
         asyncio.run(through_deaths(ottla_cluster, shop))
         for key, numbers in shop.done.items():
@@ -70,7 +69,7 @@ def test_a_leader_dies_while_keys_are_stored_for_retry(ottla_cluster: Cluster) -
 DEAD_LETTERS = 10_000
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_dead_letters_return_once_although_their_redrive_is_killed(ottla_cluster: Cluster) -> None:
     topic, group, fixed = ottla_cluster.topic(partitions=3), ottla_cluster.group(), False
     handled: Counter[bytes | None] = Counter()

@@ -33,7 +33,7 @@ def send_others(test: TestApp, minutes: int) -> None:
         test.advance("1m")
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize("sibling", [False, True])
 @pytest.mark.parametrize("payments", [1, 5, 15])
 def test_records_that_a_filter_rejects_do_not_hide_an_outage(payments: int, sibling: bool) -> None:

@@ -99,7 +99,7 @@ def test_handlers_decide_the_outcome_of_a_record() -> None:
 
 
 @pytest.mark.parametrize("after", ["skip", "follow", "block"])
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_key_follows_its_policy_after_a_record_is_given_up(after: str) -> None:
     app, seen, well = App("billing"), list[int](), False
 

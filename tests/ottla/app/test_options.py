@@ -114,7 +114,7 @@ def test_a_generator_is_refused_as_a_handler(function: Callable[[], object]) -> 
     ],
     ids=["generator", "async generator", "filter"],
 )
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_wrapper_that_hides_a_generator_or_an_async_filter_fails_the_record(
     function: Callable[[], object], options: dict[str, Any]
 ) -> None:

@@ -154,7 +154,7 @@ def _quiet() -> Iterator[None]:
 
 
 @pytest.mark.parametrize(("after_s", "method"), FAULTS)
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
     for number, error in enumerate(OUTAGES):
         fault = Fault(method, error, after_s)
@@ -163,7 +163,7 @@ def test_an_app_resumes_after_each_outage(method: str, after_s: float) -> None:
 
 
 @pytest.mark.parametrize(("after_s", "method"), FAULTS)
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_bug_ends_the_app_and_is_raised(method: str, after_s: float) -> None:
     for error in BUGS:
         with pytest.raises((RuntimeError, ExceptionGroup)):
@@ -171,7 +171,7 @@ def test_a_bug_ends_the_app_and_is_raised(method: str, after_s: float) -> None:
 
 
 @pytest.mark.parametrize(("after_s", "method"), FAULTS)
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_refusal_ends_the_app_unless_it_concerns_one_partition(method: str, after_s: float) -> None:
     """The work on one partition is retried, so that the work on the others continues."""
     for error in REFUSALS:

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.mutants.table import ROOT
+from tests.tracked import ROOT
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("nightly")
 
 PAGES = [ROOT / "docs/handlers.md", *sorted(ROOT.glob("docs/handlers/*.md"))]
 TEST = re.compile(r"^def test_", re.MULTILINE)

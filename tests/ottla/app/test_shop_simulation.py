@@ -20,7 +20,7 @@ from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from tests.ottla.app.harness import Process
 from tests.ottla.app.shop_database import Order, ShopDatabase
 from tests.ottla.app.workers import Workers
-from tests.soak import histories
+from tests.seeds import seeds
 
 PARTITIONS, ORDERS = 2, 25
 CUSTOMERS = ("ann", "bob", "eve", "otto")
@@ -205,11 +205,10 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     logging.getLogger("ottla").setLevel(logging.NOTSET)
 
 
-@pytest.mark.extended
-@pytest.mark.sampled
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("part", range(PARTS))
 def test_each_order_is_charged_once_and_in_order(part: int) -> None:
-    for seed in range(part, histories(HISTORIES), PARTS):
+    for seed in seeds(HISTORIES)[part::PARTS]:
         history = ShopHistory(seed)
         try:
             simulate(history.play())

@@ -17,7 +17,7 @@ from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import Process
 from tests.ottla.app.workers import Workers
-from tests.soak import histories
+from tests.seeds import seeds
 
 PARTITIONS, RECORDS = 2, 50
 KEYS = (b"a", b"b", b"c", None)
@@ -134,10 +134,9 @@ def _cleans_often(monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     logging.getLogger("ottla").setLevel(logging.NOTSET)
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("after", AfterExhaustion)
 def test_workers_keep_the_order_of_keys(after: AfterExhaustion) -> None:
-    for seed in range(histories(8)):
+    for seed in seeds(8):
         history = History(seed, after)
         try:
             simulate(history.play())

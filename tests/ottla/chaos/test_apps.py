@@ -15,7 +15,7 @@ from ottla.chaos.targets.hooks import HookTarget
 from ottla.lab.loop import simulate
 from tests.tracked import ROOT
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("ci")
 
 SECTION = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8").partition("## Your own handlers")[2]
 SOURCE, SCENARIO = re.findall(r"```(?:python|toml)\n(.*?)```", SECTION, re.DOTALL)[:2]

@@ -33,7 +33,7 @@ from ottla.retries.core.source_progress import SourceProgress
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("ci")
 
 CLIENTS = Workload(partitions=1, rate=8, producers=("kafka",), consumers=("kafka",), groups=())
 QUIET = ChaosScenario(

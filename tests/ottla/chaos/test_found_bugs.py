@@ -1,4 +1,4 @@
-"""Seeds with which the simulator has found bugs. Other changes alter a history, so each bug has a mutant."""
+"""Seeds with which the simulator has found bugs."""
 
 import asyncio
 from typing import Any
@@ -22,7 +22,7 @@ from ottla.lab.sim_services import SimCall
 from ottla.v1.groups_pb2 import FetchOffsetsRequest
 from ottla.v1.groups_pb2_grpc import GroupServiceStub
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("ci")
 
 
 def test_files_that_are_deleted_on_one_node_do_not_delete_records_on_the_others() -> None:

@@ -34,7 +34,7 @@ def parse_jepsen_log(text: str) -> list[RegisterOp]:
     return found
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_the_verdicts_on_the_published_histories_are_those_of_porcupine() -> None:
     verdicts = {}
     with tarfile.open(Path(__file__).with_name("porcupine") / "etcd.tar.xz") as archive:

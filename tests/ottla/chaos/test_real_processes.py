@@ -18,14 +18,13 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.hooks import HookTarget
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
-from ottla.chaos.targets.lossy_file_system import can_mount
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Admin
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def command(out: Path, kind: str, seconds: float, *options: str, workload: str = "") -> list[str]:
@@ -68,7 +67,7 @@ def test_records_that_an_isolated_leader_acknowledges_alone_are_found_lost(tmp_p
     assert verdict["checks"]["lost-write"] > 0
 
 
-@pytest.mark.skipif(not can_mount(), reason="this needs root, loop devices and e2fsprogs")
+@pytest.mark.needs("loop-devices")
 def test_a_power_cut_loses_nothing_and_leaves_no_mount(tmp_path: Path) -> None:
     verdict_of(command(tmp_path, "power-cut", 0.1), 0)
     assert not list(tmp_path.glob("cluster-*"))

@@ -24,10 +24,7 @@ FLAGS = (
 )
 MESSAGES = ("Log.entryAdded", "Runtime.consoleAPICalled", "Runtime.exceptionThrown")
 
-pytestmark = [
-    pytest.mark.slow,
-    pytest.mark.skipif(not CHROMIUM, reason="no Chromium here (Debian: apt-get install chromium)"),
-]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 
 
 class BrowserTab:

@@ -21,9 +21,9 @@ from ottla.chaos.targets.simulated import _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
 from tests.mutants.seeds import known_seeds
-from tests.soak import histories
+from tests.seeds import seeds
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("ci")
 
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
@@ -39,26 +39,26 @@ def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
         assert [each.kind for each in verdict.faults] == [kind]
 
 
-@pytest.mark.parametrize("seed", range(histories(4)))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("random", seed=seed, nodes=5 if seed % 4 == 3 else 3)).verdict
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("replication", seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("seed", range(histories(3)))
+@pytest.mark.parametrize("seed", seeds(3))
 @pytest.mark.parametrize("name", sorted({each.scenario for each in known_seeds().values()} - {"replication"}))
 def test_all_guarantees_hold_in_the_scenarios_that_catch_mutants(name: str, seed: int) -> None:
     verdict = simulate_scenario(load_scenario(name, seed=seed)).verdict
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("seed", range(histories(6)))
+@pytest.mark.parametrize("seed", seeds(6))
 def test_a_damaged_file_is_repaired_or_named_in_an_error(seed: int) -> None:
     verdict, _, _, log = simulate_scenario(load_scenario("corruption", seed=seed))
     assert verdict.result == "pass", verdict.explanation
@@ -84,18 +84,15 @@ def test_a_consumer_with_a_rack_reads_from_a_follower(monkeypatch: pytest.Monkey
         assert ("FollowerState" in roles) == (kind == "kafka-follower")
 
 
-@pytest.mark.integration
 def test_a_seed_has_the_same_trace_in_every_process() -> None:
-    seeds = 1 + histories(1)
-
     def traces(hash_seed: str, jobs: int) -> list[str]:
-        options = f"-m ottla simulate --seed 0 --seeds {seeds} --minutes 0.2 --jobs {jobs} --json".split()
+        options = f"-m ottla simulate --seed 0 --seeds 2 --minutes 0.2 --jobs {jobs} --json".split()
         output = subprocess.check_output([sys.executable, *options], env=os.environ | {"PYTHONHASHSEED": hash_seed})
         return [each["trace"] for each in json.loads(output)["seeds"]]
 
     first = traces("1", 1)
     assert traces("2", 2) == first
-    assert len(set(first)) == seeds
+    assert len(set(first)) == 2
 
 
 def test_a_failing_seed_is_reduced_to_a_test_with_the_fault_that_matters() -> None:

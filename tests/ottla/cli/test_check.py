@@ -11,10 +11,9 @@ from ottla.local.cluster import LocalCluster
 from ottla.v1 import admin_pb2 as pb
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("nightly")
 
 
-@pytest.mark.integration
 def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, cluster: LocalCluster) -> None:
     ottla("topics create checked --partitions 4")
     well = ottla("cluster check --wait 150s")
@@ -39,7 +38,6 @@ def test_check_covers_healthy_degraded_and_recovering_clusters(ottla: Ottla, clu
     assert again.facts["round_trip_s"] > 0
 
 
-@pytest.mark.integration
 def test_a_duration_is_validated(ottla: Ottla) -> None:
     assert ottla("cluster check --wait soon").code == 2
 

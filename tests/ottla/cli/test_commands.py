@@ -9,8 +9,6 @@ from ottla.cli.main.program import app
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
-
 
 def _partition(ottla: Ottla, topic: str, number: int = 0) -> dict[str, Any]:
     found: dict[str, Any] = ottla(f"topics describe {topic} --json").facts[0]["partitions"][number]
@@ -56,7 +54,7 @@ def test_every_replica_moves_off_a_node(ottla: Ottla) -> None:
     assert "there is no node 9" in unknown.err
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_topics_of_a_cluster_that_grew_get_their_replicas(ottla: Ottla) -> None:
     """Like a cluster that began as one node: running each recommended command makes its advice disappear."""
     before = ottla("cluster describe --json").facts["advice"]
@@ -134,7 +132,7 @@ def test_preferred_leaders_are_elected_at_once(ottla: Ottla) -> None:
         ottla("cluster configs --unset auto.leader.rebalance.enable")
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_an_unclean_election_needs_confirmation(ottla: Ottla, cluster: LocalCluster) -> None:
     """Node 4, the only in-sync replica, dies. Node 3 is out of sync, and may lead only if an operator confirms."""
     ottla("topics create risky --replica-assignment 4:3 --config min.insync.replicas=1")
@@ -221,7 +219,7 @@ def test_help_tells_the_exit_codes() -> None:
     assert "Exit codes" in said
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_paused_node_can_be_stopped(ottla: Ottla) -> None:
     ottla("local pause 3")
     assert ottla("local stop 3").code == 0

@@ -16,8 +16,6 @@ from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:
@@ -54,7 +52,7 @@ def test_a_missing_topic_does_not_prevent_other_deletions(ottla: Ottla) -> None:
         ("dead-letters list comp", "completers"),
     ],
 )
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_completion_uses_the_cluster_on_the_command_line(
     ottla: Ottla, cluster: LocalCluster, monkeypatch: pytest.MonkeyPatch, line: str, name: str
 ) -> None:

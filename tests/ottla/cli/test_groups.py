@@ -11,8 +11,6 @@ from tests.integration.groups_lab import filled
 from tests.integration.polled_members import Members
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:
@@ -28,7 +26,7 @@ def _commit(cluster: LocalCluster, topic: str, group: str, offsets: dict[int, in
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_group_without_members_is_listed_described_moved_and_deleted(
     cluster: LocalCluster, ottla: Ottla, tmp_path: Path
 ) -> None:
@@ -107,7 +105,7 @@ def test_a_group_with_a_member_is_not_moved_nor_deleted(cluster: LocalCluster, o
     asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_group_of_both_protocols_is_described(cluster: LocalCluster, ottla: Ottla) -> None:
     _commit(cluster, "letters", "post", {0: 10, 1: 4})
     members = Members(",".join(str(node.kafka) for node in cluster.nodes), "post")

@@ -8,7 +8,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def test_sizes_are_reported_for_every_node(ottla: Ottla, kafka: str) -> None:

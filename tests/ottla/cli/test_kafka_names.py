@@ -10,8 +10,6 @@ from ottla.client.records import ConsumerRecord
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:
@@ -70,7 +68,7 @@ def test_records_in_and_out_and_their_offsets(ottla: Ottla, kafka: str) -> None:
     assert "lines has partitions 0 to 0; there is no partition 7" in absent.err
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_topic_auto_creation_follows_the_setting(ottla: Ottla, kafka: str) -> None:
     sent = ottla(f"kafka-console-producer {kafka} --topic asked-for", stdin="1\n2\n")
     assert (sent.code, sent.err) == (0, "")

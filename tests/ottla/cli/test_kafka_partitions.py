@@ -11,7 +11,7 @@ from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def _file(folder: Path, *partitions: dict[str, Any]) -> str:

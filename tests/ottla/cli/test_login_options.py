@@ -28,8 +28,7 @@ def test_commands_with_bootstrap_take_a_client_config() -> None:
     assert [name for name, options in clients.items() if "--client-config" not in options] == ["ottla chaos run"]
 
 
-@pytest.mark.integration
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.timeout(LIMIT_S)
 def test_a_password_is_typed_twice_and_not_shown() -> None:
     program = "from ottla.cli.security.users import read_password; print(read_password(None, generate=False))"

@@ -36,7 +36,7 @@ def free() -> str:
     return str(free_base_port(1, random.Random()))
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("bootstrap", "words"),
     [
@@ -52,7 +52,7 @@ def test_a_wrong_address_is_named_in_one_line(bootstrap: str, words: str) -> Non
     assert done.stderr.count("\n") == 1
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_listener_of_another_protocol_is_reported() -> None:
     """The listener accepts the connection and replies with HTTP/1.1 instead of gRPC."""
     with socket.create_server(("127.0.0.1", 0)) as other:
@@ -72,7 +72,7 @@ def test_a_listener_of_another_protocol_is_reported() -> None:
     assert "Traceback" not in said
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_broken_file_of_a_local_cluster_is_named_by_every_command(tmp_path: Path, free: str) -> None:
     assert (ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)).returncode == 0
     (tmp_path / "node1.toml").write_text("broken [", encoding="utf-8")
@@ -83,7 +83,7 @@ def test_a_broken_file_of_a_local_cluster_is_named_by_every_command(tmp_path: Pa
         assert "Traceback" not in done.stderr
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_settings_of_new_clusters_are_not_ignored_for_old_ones(tmp_path: Path, free: str) -> None:
     ottla("local", "init", "--dir", str(tmp_path), "--nodes", "1", "--base-port", free)
     done = ottla("local", "up", "--dir", str(tmp_path), "--nodes", "3")
@@ -101,7 +101,7 @@ def test_a_port_in_use_is_told_before_anything_is_made(tmp_path: Path, free: str
     assert not folder.exists()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_setting_that_no_node_takes_is_told_before_anything_is_made(tmp_path: Path, free: str) -> None:
     folder = tmp_path / "cluster"
     made = ("local", "up", "--dir", str(folder), "--base-port", free)
@@ -129,7 +129,7 @@ def test_a_failed_node_is_reported_with_its_last_log_lines(tmp_path: Path) -> No
         asyncio.run(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("line", "code", "says"),
     [
@@ -180,7 +180,7 @@ def test_an_invalid_value_is_reported_before_any_request(line: str, code: int, s
     assert "bug in Ottla" not in done.stderr
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_bug_is_reported_with_a_traceback_on_request() -> None:
     program = (
         "import sys; from ottla.cli import common; from ottla.cli.main import program; "
@@ -204,7 +204,7 @@ def test_the_version_is_told() -> None:
     assert ottla("--version").stdout.startswith("ottla 0.")
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_cluster_without_a_majority_is_described_as_what_it_is(tmp_path: Path) -> None:
     """The surviving node cannot know that the other one is gone."""
     made = LocalCluster.init(tmp_path / "cluster", nodes=2, base_port=free_base_port(2, random.Random()))

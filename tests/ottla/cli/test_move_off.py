@@ -52,7 +52,7 @@ def test_a_missing_replacement_broker_is_reported() -> None:
 
 
 def test_others_that_were_unregistered_are_replaced_too() -> None:
-    """Issue 25, row 14: an assignment that still named an unregistered broker was refused."""
+    """An assignment that still named an unregistered broker was refused."""
     live = {1: "", 2: "", 3: ""}
     held = [PlacedPartition("a", 0, [4, 1, 5]), PlacedPartition("a", 1, [5, 1, 2])]
     assert _moves(4, held, live, registered=live) == {("a", 0): [3, 1, 2]}

@@ -15,7 +15,7 @@ from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla, Ran
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 DOCS = Path(__file__).parents[3] / "docs"
 PAGES = [DOCS / "OPERATIONS.md", *sorted((DOCS / "operations").glob("*.md"))]
@@ -206,7 +206,7 @@ def _a_lost_majority(run: Operator, cluster: LocalCluster) -> None:
 
 
 def _stray_logs(run: Operator, cluster: LocalCluster) -> None:
-    """Issue 25, row 10: node 3 has never heard of the topic `late`."""
+    """Node 3 has never heard of the topic `late`."""
     for node_id in (1, 2, 4):
         cluster.start(node_id)
         assert processes.wait_gone(cluster.node(node_id), LIMIT_S), "it was left behind"

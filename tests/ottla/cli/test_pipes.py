@@ -18,7 +18,7 @@ from ottla.local.processes import ProcessState
 from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture

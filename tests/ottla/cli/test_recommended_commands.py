@@ -166,7 +166,7 @@ def parse(words: Sequence[str]) -> None:
         context = command.make_context(name, rest, parent=context)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_the_table_has_what_is_recommended() -> None:
     assert recommended() == set(COMMANDS) | MENTIONED
 
@@ -179,7 +179,7 @@ def test_mentioned_commands_exist(mentioned: str) -> None:
 
 
 @pytest.mark.parametrize("example", [each.example for each in COMMANDS.values()])
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_recommended_commands_are_complete(example: str) -> None:
     parse(example.split()[1:])
 

@@ -19,7 +19,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla, Ran
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def follow(ottla: Ottla, said: str) -> list[str]:
@@ -133,7 +133,7 @@ def five(tmp_path: Path) -> Iterator[LocalCluster]:
 
 
 def test_replicas_move_off_nodes_that_were_unregistered_one_after_the_other(ottla: Ottla, five: LocalCluster) -> None:
-    """Issue 25, row 14: the move was refused for each partition that had replicas on both nodes."""
+    """The move was refused for each partition that had replicas on both nodes."""
     there = f"--bootstrap {five.bootstrap}"
 
     def on_five(line: str, *words: str, stdin: str = ""):  # type: ignore[no-untyped-def]

@@ -83,7 +83,6 @@ main()
 """
 
 
-@pytest.mark.integration
 @pytest.mark.parametrize(
     ("module", "moment"),
     [

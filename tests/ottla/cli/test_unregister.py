@@ -8,7 +8,7 @@ from ottla.wire.messages.unregister_broker import UnregisterBrokerRequest
 from tests.compat.target import Target
 from tests.ottla.cli.conftest import Ottla
 
-pytestmark = [pytest.mark.integration, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 
 def test_each_refusal_names_the_next_command(ottla: Ottla, cluster: LocalCluster) -> None:

@@ -37,7 +37,7 @@ def asked(*stale: bool) -> tuple[int, int]:
 
 
 def test_the_next_node_is_asked_when_one_is_cut_off() -> None:
-    """Row 14: an isolated node would report itself as the leader for as long as it is cut off."""
+    """An isolated node would report itself as the leader for as long as it is cut off."""
     assert asked(False, False) == (0, 1)
     assert asked(True, False, False) == (1, 2)
 

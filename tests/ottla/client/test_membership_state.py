@@ -8,15 +8,15 @@ from ottla.v1 import groups_pb2 as pb
 from tests.cluster.groups.consumer.simulation import REBALANCE_MS
 from tests.cluster.groups.consumer.simulation import REQUEST_TIMEOUT_MS as TIMEOUT_MS
 from tests.ottla.client.sdk_group_simulation import SESSION_MS, SdkSimulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * TIMEOUT_MS
 """Long enough for a dead member to expire, a fenced one to rejoin, and partitions to move twice."""
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("chunk", range(histories(2)))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("chunk", seeds(2))
 def test_sdk_members_never_share_a_partition_and_read_all_in_the_end(chunk: int) -> None:
     """This holds with lost and repeated messages, paused members and coordinator moves."""
     moved = fenced = 0

@@ -12,8 +12,8 @@ from typing import Self
 from uuid import uuid4
 
 import psycopg
-import pytest
 
+from tests.needs import find_program
 from tests.timeouts import LIMIT_S
 
 USERS = ("postgres", "nobody")
@@ -38,14 +38,11 @@ class Postgres:
 
     @classmethod
     def found(cls) -> Self:
-        """Create a server from the installed binaries, which Debian keeps off the PATH. Skips the test without them."""
-        on_path = shutil.which("initdb")
-        found = sorted(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
-        if on_path:
-            found.append(Path(on_path).resolve())
-        if not found:
-            pytest.skip("no PostgreSQL server on this machine: apt-get install postgresql")
-        return cls(found[-1].parent)
+        """Create a server from the installed programs. Raises FileNotFoundError without them."""
+        initdb = find_program("initdb")
+        if initdb is None:
+            raise FileNotFoundError("there is no PostgreSQL server on this machine: `.ci/install postgresql`")
+        return cls(Path(initdb).resolve().parent)
 
     def start(self) -> None:
         """Start the server and wait until it accepts connections."""

@@ -228,6 +228,8 @@ def test_a_topic_that_was_recreated_is_copied_again(
     assert offsets(dead_letters, group) == [0, 1, 2]
 
 
+@pytest.mark.level("nightly")
+@pytest.mark.needs("postgresql")
 def test_a_database_that_stops_misses_nothing(ottla_cluster: Cluster) -> None:
     server = Postgres.found()
     server.start()

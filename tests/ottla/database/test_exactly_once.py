@@ -112,7 +112,8 @@ def test_retries_and_redrives_after_the_commit_have_no_second_effect(
     assert shop.numbers(payments) == [1, 2]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
+@pytest.mark.needs("postgresql")
 def test_each_order_is_charged_once_though_the_database_crashes(ottla_cluster: Cluster) -> None:
     server = Postgres.found()
     server.start()

@@ -143,6 +143,8 @@ def test_asynchronous_sessions_and_connections(
     assert [each.value for each in ottla_cluster.read(topic)] == [b"of a session", b"of a connection"]
 
 
+@pytest.mark.level("nightly")
+@pytest.mark.needs("postgresql")
 def test_a_late_commit_is_not_passed_over(postgres: Postgres, ottla_cluster: Cluster) -> None:
     url = postgres.database()
     engine = create_engine(url)
@@ -256,7 +258,7 @@ def process(url: str, cluster: Cluster) -> Iterator[subprocess.Popen[bytes]]:
             made.kill()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_another_relay_takes_over_from_a_killed_one(
     url: str, engine: Engine, outbox: Outbox, ottla_cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -274,6 +276,8 @@ def test_another_relay_takes_over_from_a_killed_one(
     assert numbers_by_key(ottla_cluster.read(topic)) == in_order(count)
 
 
+@pytest.mark.level("nightly")
+@pytest.mark.needs("postgresql")
 def test_a_database_that_stops_is_waited_for(ottla_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
     server = Postgres.found()
     server.start()

@@ -45,7 +45,7 @@ def test_new_names_are_new_in_a_folder_that_has_topics(tmp_path: Path) -> None:
     assert len(set(names)) == 4
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_nothing_is_left_behind() -> None:
     # In this process, the shared cluster of other tests opens connections and files at any time.
     program = f"from {__name__} import assert_no_leaks; assert_no_leaks()"

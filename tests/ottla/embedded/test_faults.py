@@ -83,7 +83,7 @@ def test_without_a_majority_nothing_is_waited_for(ottla_cluster: Cluster) -> Non
     ottla_cluster.wait_until(lambda: ottla_cluster.in_sync(topic), timeout=LIMIT_S)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("outer", "inner"),
     [
@@ -188,7 +188,7 @@ def test_a_disk_that_is_real_does_not_fail_on_demand(ottla_cluster_factory, tmp_
         pass
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.ottla(settings={"leader.imbalance.check.interval.seconds": "1"})
 def test_a_fault_does_not_move_leaders_in_a_later_test(ottla_cluster: Cluster) -> None:
     topic = ottla_cluster.topic(partitions=1)

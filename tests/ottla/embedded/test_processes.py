@@ -8,8 +8,6 @@ import ottla
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.mark.ottla(processes=True)
 def test_processes_are_killed_and_paused(ottla_cluster: Cluster) -> None:
@@ -27,7 +25,7 @@ def test_processes_are_killed_and_paused(ottla_cluster: Cluster) -> None:
     assert len(ottla_cluster.read(topic)) == 1
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_process_logs_are_read_from_their_files(tmp_path: Path) -> None:
     embedded = ottla.Embedded(tmp_path, processes=True)
     with embedded as cluster:

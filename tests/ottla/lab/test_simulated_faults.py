@@ -51,7 +51,7 @@ def with_leader(work: Callable[[SimCluster, int], Awaitable[None]]) -> None:
     simulate(run())
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("name", FAULTS)
 def test_a_cluster_is_whole_when_a_fault_has_ended(name: str) -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:

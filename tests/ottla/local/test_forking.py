@@ -15,8 +15,6 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 
 def local(*words: str, keeps: tuple[int, ...] = ()) -> "subprocess.CompletedProcess[str]":
     """Run `ottla local`. It returns only once no process has its output open any more."""
@@ -36,7 +34,7 @@ def title(pid: int) -> str:
     return Path(f"/proc/{pid}/cmdline").read_text(encoding="utf-8").rstrip("\0")
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.skipif(sys.platform != "linux", reason="nodes are forked on Linux only")
 def test_forked_nodes_keep_nothing_of_the_command_that_started_them(folder: Path) -> None:
     read_end, write_end = os.pipe()
@@ -64,7 +62,7 @@ def test_forked_nodes_keep_nothing_of_the_command_that_started_them(folder: Path
     assert [processes.pid(node) for node in nodes[1:]] == pids[1:]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_node_that_cannot_start_says_why(folder: Path) -> None:
     folder.mkdir()
     (folder / "node1.toml").write_text('"listeners" = "GRPC://127.0.0.1"\n', encoding="utf-8")

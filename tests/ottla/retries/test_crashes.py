@@ -44,7 +44,7 @@ def test_a_record_that_was_handled_is_not_suspected() -> None:
     assert process.partitions[0].suspects == [2]
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_a_deployment_that_crashes_on_every_record_loses_none() -> None:
     def handle(_key: bytes, now_ms: int) -> Failure | None:
         if now_ms < 60 * MINUTE_MS:

@@ -16,7 +16,7 @@ from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.core.retry_summary import RetrySummary
 from tests.ottla.retries.world import World
-from tests.soak import histories
+from tests.seeds import seeds
 
 RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
 CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone=False, crashes=1))
@@ -50,8 +50,7 @@ def check(world: World) -> None:
                 assert lasts[record.key] >= record.offset, "an old one came last"
 
 
-@pytest.mark.extended
-@pytest.mark.sampled
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("together", [False, True])
 @pytest.mark.parametrize(("rebalances", "zombies_work"), [(0, True), (1, True), (6, True), (6, False)])
@@ -59,7 +58,7 @@ def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together:
     retry = copy(RETRY)
     retry.after_exhaustion = after
     # Without zombies the check is stricter, and one of the mutants needs more than 20 seeds.
-    for seed in range(histories(20 if zombies_work else 50)):
+    for seed in seeds(20 if zombies_work else 50):
         world = World(seed, retry, zombies_work=zombies_work, together=together, deadly=rebalances == 6)
         try:
             world.run(rebalances)
@@ -68,14 +67,13 @@ def test_each_key_keeps_its_order(rebalances: int, zombies_work: bool, together:
             raise AssertionError(f"seed {seed}: {error}") from None
 
 
-@pytest.mark.sampled
 @pytest.mark.parametrize("after", AfterExhaustion)
 @pytest.mark.parametrize("rebalances", [0, 6])
 def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterExhaustion) -> None:
     """A record is not given up for failing in an outage, or because another one killed the process: see `World`."""
     retry = copy(RETRY)
     retry.after_exhaustion, retry.attempts = after, 4
-    for seed in range(histories(20)):
+    for seed in seeds(20):
         world = World(seed, retry, deadly=rebalances == 6, outages=3)
         try:
             world.run(rebalances)

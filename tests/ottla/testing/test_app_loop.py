@@ -85,7 +85,7 @@ def billing() -> Billing:
     return Billing()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_fixtures_work_with_pytest_asyncio_and_anyio(pytester: pytest.Pytester) -> None:
     pytester.makeini("[pytest]\nasyncio_default_fixture_loop_scope = function\n")
     pytester.makepyfile(FIXTURES)

@@ -9,7 +9,7 @@ from ottla.lab.cluster import Cluster
 from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run
 from tests.compat.clients.test_clients import FRAMEWORKS, IN_HERE
 
-pytestmark = [pytest.mark.slow, pytest.mark.extended]
+pytestmark = pytest.mark.level("nightly")
 
 ELSEWHERE = ["quix", "java"]
 

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 import ottla
-from benchmarks.compare import TOOLS, kafka
+from benchmarks.compare import kafka
 from ottla.client.group_facts import PartitionFacts
 from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
@@ -15,7 +15,7 @@ from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.outside.cluster import ExternalCluster
 from ottla.lab.outside.groups import Groups
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("nightly")
 
 PROGRAM = """
 import confluent_kafka, pytest
@@ -129,10 +129,8 @@ def test_a_secure_cluster_is_used_with_a_client_configuration(
         result.assert_outcomes(passed=2, skipped=5)
 
 
-@pytest.mark.slow
+@pytest.mark.needs("shared", "java")
 def test_apache_kafka_is_used_in_the_same_way(pytester: pytest.Pytester) -> None:
-    if not (TOOLS / "real-kafka").exists():
-        pytest.skip(f"{TOOLS} has no real-kafka to start Apache Kafka with")
     with kafka(1) as (bootstrap, *_):
         pytester.makeini(f"[pytest]\naddopts = -p no:asyncio\nottla_bootstrap = {bootstrap}")
         pytester.makepyfile(PROGRAM + OTTLAS_OWN + TRANSACTION)

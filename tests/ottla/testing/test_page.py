@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from tests.mutants.table import ROOT
+from tests.tracked import ROOT
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("nightly")
 
 BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/testing-your-app.md").read_text(encoding="utf-8"), re.DOTALL)
 

@@ -70,7 +70,7 @@ def _stranger(pytester: pytest.Pytester) -> None:
     pytester.makeini(INI)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_every_fixture_does_what_it_is_for(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(PASSING)
     result = pytester.runpytest_subprocess("-p", "no:cacheprovider")
@@ -79,7 +79,7 @@ def test_every_fixture_does_what_it_is_for(pytester: pytest.Pytester) -> None:
     assert result.stderr.str() == ""
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_clients_live_in_the_loop_of_their_test(pytester: pytest.Pytester) -> None:
     scopes = ("function", "class", "module", "session", "session")
     tests = [
@@ -98,7 +98,7 @@ def test_clients_live_in_the_loop_of_their_test(pytester: pytest.Pytester) -> No
     assert result.stderr.str() == ""
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_each_worker_of_xdist_has_its_own_nodes(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -114,7 +114,7 @@ def test_each_worker_of_xdist_has_its_own_nodes(pytester: pytest.Pytester) -> No
     assert len(found) == len({worker for worker, _, _ in found}) == len({at for _, _, at in found})
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -144,7 +144,7 @@ def test_a_failing_test_shows_what_its_cluster_saw(pytester: pytest.Pytester) ->
     )
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_refusal_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -158,7 +158,7 @@ def test_a_refusal_is_shown_at_the_line_of_the_test(pytester: pytest.Pytester) -
     assert "/ottla/" not in result.stdout.str().partition("= FAILURES =")[2]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("mark", "said"),
     [
@@ -198,7 +198,7 @@ def test_a_test_without_fixtures_imports_no_broker_code(pytester: pytest.Pyteste
     pytester.runpytest_subprocess().assert_outcomes(passed=1)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_the_command_line_wins_over_the_file(pytester: pytest.Pytester) -> None:
     pytester.makeini(f"{INI}ottla_nodes = 2\nottla_settings =\n  num.partitions=3\n")
     pytester.makepyfile(
@@ -211,7 +211,7 @@ def test_the_command_line_wins_over_the_file(pytester: pytest.Pytester) -> None:
     pytester.runpytest_subprocess("--ottla-nodes", "1").assert_outcomes(passed=1)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("line", "said"),
     [
@@ -228,7 +228,7 @@ def test_a_config_file_mistake_gets_a_one_sentence_error(pytester: pytest.Pytest
     assert "clusters.py" not in result.stdout.str()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_coroutine_in_trio_is_told_that_clients_need_asyncio(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -248,7 +248,7 @@ def test_a_coroutine_in_trio_is_told_that_clients_need_asyncio(pytester: pytest.
     result.stdout.fnmatch_lines(["*need asyncio*ottla.sync in a thread*"])
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_ctrl_c_in_a_fault_ends_the_session(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -261,7 +261,7 @@ def test_ctrl_c_in_a_fault_ends_the_session(pytester: pytest.Pytester) -> None:
     assert result.ret == pytest.ExitCode.INTERRUPTED
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_test_that_runs_out_of_time_in_a_fault_harms_no_other(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -283,7 +283,7 @@ def test_a_test_that_runs_out_of_time_in_a_fault_harms_no_other(pytester: pytest
     result.stdout.fnmatch_lines(["*Timeout*"])
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_unittest_has_a_case_of_its_own(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

@@ -8,7 +8,7 @@ import ottla
 import ottla.sync
 from ottla.lab.cluster import Cluster
 
-pytestmark = pytest.mark.extended
+pytestmark = pytest.mark.level("nightly")
 
 
 @pytest.fixture(scope="module")

@@ -6,13 +6,13 @@ import copy
 import pytest
 
 from ottla.lab.sim_cluster import until
+from tests.seeds import seeds
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, logs, run_with_cluster, serves, stray
-from tests.soak import histories
 
 
-@pytest.mark.parametrize("seed", range(histories(12)))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_records_of_topics_that_the_recovered_node_did_not_know_are_kept(seed: int) -> None:
-    """Row 10. Nodes 1 and 2 may lose power at any moment after the records are acknowledged."""
+    """Nodes 1 and 2 may lose power at any moment after the records are acknowledged."""
 
     async def work(lab: LostMetadata) -> None:
         cluster = lab.cluster

@@ -7,8 +7,8 @@ import pytest
 
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
+from tests.seeds import seeds
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, run_with_cluster, serves, stray
-from tests.soak import histories
 
 ONE_IS_ENOUGH = {"min.insync.replicas": "1"}
 OLD = ["orders/0", "orders/1", "orders/2"]
@@ -25,7 +25,7 @@ async def _elect_uncleanly(lab: LostMetadata) -> None:
     await lab.ask(ElectLeaders(unclean=True), lambda: lab.leader("orders") == 2)
 
 
-@pytest.mark.parametrize("seed", range(histories(4)))
+@pytest.mark.parametrize("seed", seeds(4))
 def test_records_that_the_recovered_node_lacks_are_set_aside(seed: int) -> None:
     """Node 3 crashed first, so its metadata still counts it as in sync. No high watermark was stored since."""
 
@@ -45,7 +45,7 @@ def test_records_that_the_recovered_node_lacks_are_set_aside(seed: int) -> None:
     run_with_cluster(work, seed)
 
 
-@pytest.mark.parametrize("seed", range(histories(12)))
+@pytest.mark.parametrize("seed", seeds(12))
 def test_an_unclean_election_sets_records_aside_although_the_power_fails_during_the_copy(seed: int) -> None:
     async def work(lab: LostMetadata) -> None:
         await _elect_uncleanly(lab)

@@ -20,6 +20,7 @@ from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
 from ottla.storage.producers.request_ids import KEPT_MS
 from tests.callers import ANYBODY
+from tests.seeds import seeds
 from tests.simulation.messages.delays import (
     Promise,
     at,
@@ -34,7 +35,6 @@ from tests.simulation.messages.delays import (
 )
 from tests.simulation.scenario import peace, settled
 from tests.simulation.workload import call, create_topic
-from tests.soak import histories
 
 PARTITIONS = 2
 SEVEN = 7
@@ -75,8 +75,8 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return len(promises)
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("first", range(5000, 5000 + histories(20), CHUNK))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("first", seeds(20, first=5000, step=CHUNK))
 def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):
         try:
@@ -177,7 +177,7 @@ def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
     patch.setattr(PartitionDelivery, "_done", said)
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("power_loss", [False, True])
 @pytest.mark.parametrize("act", [when_kept, when_due, when_appended, when_answered, when_said])
 def test_a_crash_at_any_step_neither_loses_nor_duplicates(

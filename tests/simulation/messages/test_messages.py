@@ -16,11 +16,11 @@ from ottla.lab.loop import simulate
 from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
+from tests.seeds import seeds
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
 from tests.simulation.scenario import HEAL_S, peace, settled, whole_log
 from tests.simulation.workload import create_topic
-from tests.soak import histories
 
 PARTITIONS = 2
 CHUNK = 5
@@ -80,8 +80,8 @@ async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, se
     return journal
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("first", range(0, histories(40), CHUNK))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("first", seeds(40, step=CHUNK))
 def test_messages_survive_random_faults(first: int) -> None:
     kept = 0
     for seed in range(first, first + CHUNK):
@@ -96,7 +96,7 @@ def test_messages_survive_random_faults(first: int) -> None:
     assert kept
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 @pytest.mark.parametrize("seed", [1058, 2483, 3149])
 def test_earlier_failures_do_not_recur(seed: int) -> None:
     """1058: a commit overtook a later one, and the group's offset went back.
@@ -117,7 +117,7 @@ async def small_cluster(seed: int) -> SimCluster:
     return cluster
 
 
-@pytest.mark.extended
+@pytest.mark.level("ci")
 def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() -> None:
     """In virtual time, including the worker's own pause of up to 0.1 s. The group does not wait for the old member."""
 

@@ -16,9 +16,9 @@ from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
+from tests.seeds import seeds
 from tests.simulation.messages.clients import GROUP, Journal, Publisher
 from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
-from tests.soak import histories
 
 PAUSE_S = 0.05
 WORKS_S = 0.3
@@ -71,7 +71,7 @@ class Script:
         return await work(GrpcPull(broker.pulls, broker.admin, broker.authorizer))
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_each_node_stops_and_no_acknowledged_record_is_redelivered(seed: int) -> None:
     async def run() -> None:
         cluster = await small_cluster(seed)
@@ -172,7 +172,7 @@ async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
         await broker.admin.change(ANYBODY, change, SETTLE_S)
 
 
-@pytest.mark.parametrize("seed", range(histories(5)))
+@pytest.mark.parametrize("seed", seeds(5))
 def test_a_new_coordinator_delivers_at_once_and_no_acknowledgement_is_lost(seed: int) -> None:
     """The coordinator moves like this after each restart of a node, when the node leads its partitions again."""
 

@@ -37,7 +37,7 @@ EXPECTED_IN_GENERATION = (
     ErrorCode.ILLEGAL_GENERATION,
     ErrorCode.UNKNOWN_MEMBER_ID,
 )
-"""The results of Heartbeat and SyncGroup that Kafka's clients recover from (docs/bugs.md, row 71)."""
+"""The results of Heartbeat and SyncGroup that Kafka's clients recover from."""
 
 
 class AssignmentOwner(Protocol):

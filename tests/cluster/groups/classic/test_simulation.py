@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 from tests.cluster.groups.classic.simulation import Simulation
-from tests.soak import histories
+from tests.seeds import seeds
 
-SEEDS = histories(200)
+SEEDS = 200
 CHUNK = 50
 LEAST = {"commits": 1000, "moves": 200, "REBALANCE_IN_PROGRESS": 100, "fenced": 10, "ILLEGAL_GENERATION": 2}
 
@@ -23,7 +23,7 @@ def simulate(seed: int, *, breaks: bool = False) -> Counter[str]:
     return simulation.seen
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS, CHUNK))
+@pytest.mark.parametrize("first", seeds(SEEDS, step=CHUNK))
 def test_commits_and_ownership_survive_random_faults(first: int) -> None:
     seen: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):
@@ -32,7 +32,7 @@ def test_commits_and_ownership_survive_random_faults(first: int) -> None:
     assert all(seen[each] >= least for each, least in LEAST.items()), seen
 
 
-@pytest.mark.parametrize("first", range(0, SEEDS // 2, CHUNK))
+@pytest.mark.parametrize("first", seeds(SEEDS // 2, step=CHUNK))
 def test_commits_and_ownership_survive_broken_connections(first: int) -> None:
     seen: Counter[str] = Counter()
     for seed in range(first, first + CHUNK):

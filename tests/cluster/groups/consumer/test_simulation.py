@@ -11,7 +11,7 @@ from tests.cluster.groups.consumer.simulation import (
     SESSION_MS,
     Simulation,
 )
-from tests.soak import histories
+from tests.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 # Time to notice dead members, for others to rejoin, and for two rounds of revocation and assignment.
@@ -28,7 +28,7 @@ def simulate(seed: int, *, breaks: bool = False, prefix: str = "") -> Simulation
     return simulation
 
 
-@pytest.mark.parametrize("chunk", range(histories(4)))
+@pytest.mark.parametrize("chunk", seeds(4))
 def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) -> None:
     moved = 0
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
@@ -36,13 +36,13 @@ def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) ->
     assert moved > SEEDS_A_CHUNK, "the coordinator moved too rarely to say anything"
 
 
-@pytest.mark.parametrize("chunk", range(histories(2)))
+@pytest.mark.parametrize("chunk", seeds(2))
 def test_ownership_stays_exclusive_when_connections_break(chunk: int) -> None:
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):
         simulate(seed, breaks=True)
 
 
-@pytest.mark.parametrize("chunk", range(histories(2)))
+@pytest.mark.parametrize("chunk", seeds(2))
 def test_hosted_members_read_all_partitions(chunk: int, monkeypatch: pytest.MonkeyPatch) -> None:
     # This simulation neither wakes hosted members nor reports that their node is gone.
     for each in ("INTERVAL_MS", "STATIC_INTERVAL_MS"):

@@ -7,7 +7,7 @@ import pytest
 from tests.cluster.groups.consumer.simulation import SESSION_MS
 from tests.cluster.groups.mixed.harness import REBALANCE_MS
 from tests.cluster.groups.mixed.simulation import BridgeSimulation
-from tests.soak import histories
+from tests.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 # Time to wait for a member whose join response was lost, to notice dead members, and to move partitions twice.
@@ -26,8 +26,8 @@ def simulate(seed: int) -> BridgeSimulation:
     return simulation
 
 
-@pytest.mark.extended
-@pytest.mark.parametrize("chunk", range(histories(4)))
+@pytest.mark.level("ci")
+@pytest.mark.parametrize("chunk", seeds(4))
 def test_no_partition_has_two_readers_and_all_are_read_in_the_end(chunk: int) -> None:
     seen: Counter[str] = Counter()
     for seed in range(chunk * SEEDS_A_CHUNK, (chunk + 1) * SEEDS_A_CHUNK):

@@ -76,7 +76,7 @@ def random_acls(rng: random.Random) -> list[Acl]:
     ]
 
 
-@pytest.mark.parametrize("questions", [20_000, pytest.param(1_000_000, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("questions", [20_000, pytest.param(1_000_000, marks=pytest.mark.level("nightly"))])
 def test_the_authorizer_agrees_with_a_naive_implementation(questions: int) -> None:
     """The ACLs change under the same authorizers, so an answer from an old cache fails, too."""
     rng, metadata, allowed = random.Random(questions), MetadataCache(), 0

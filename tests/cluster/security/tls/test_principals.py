@@ -1,6 +1,5 @@
 """Subjects are printed as Java prints them, and mapped to principals as Kafka maps them."""
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -61,8 +60,8 @@ def test_a_subject_has_the_form_of_rfc_2253(text: str) -> None:
     assert format_name(NAMES[text]) == text
 
 
-@pytest.mark.extended
-@pytest.mark.skipif(shutil.which("javac") is None, reason="needs a JDK")
+@pytest.mark.level("nightly")
+@pytest.mark.needs("java")
 def test_java_prints_the_same_subjects(tmp_path: Path) -> None:
     (tmp_path / "Names.java").write_text(JAVA, encoding="utf-8")
     # Java 17 reads T61String and BMPString as UTF-8, so that different subjects can give the same text.

@@ -154,7 +154,7 @@ def test_the_days_until_expiry_are_a_metric(tmp_path: Path) -> None:
     assert 'ottla_tls_outdated{listener="KAFKA"} 0\n' in page
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_nodes_and_clients_without_tls_do_not_load_cryptography() -> None:
     program = """
 import sys, ottla, ottla.cli.main.program

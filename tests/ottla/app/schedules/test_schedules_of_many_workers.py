@@ -14,7 +14,7 @@ from ottla.app.schedule_executor import KEPT
 from ottla.lab.loop import simulate
 from ottla.retries.core.policy import Retry
 from tests.ottla.app.harness import Harness, LoopClock, Process
-from tests.soak import histories
+from tests.seeds import seeds
 
 TOPIC = "billing.remind.schedule"
 INTERVAL_S = 4
@@ -198,9 +198,8 @@ async def disturb(group: Group) -> None:
     assert group.runs[-1].due_s > ends_s - 3 * INTERVAL_S, "the function does not run any more"
 
 
-@pytest.mark.sampled
 def test_runs_happen_once_whatever_happens_to_workers() -> None:
-    for seed in range(histories(10)):
+    for seed in seeds(10):
         group = Group(seed, duration_s=1)
         simulate(disturb(group))
         for process in {each.process for each in group.runs} - group.disconnected:
@@ -212,7 +211,6 @@ def test_runs_happen_once_whatever_happens_to_workers() -> None:
                 assert later.began_s >= earlier.ended_s, f"seed {seed}: two runs overlap"
 
 
-@pytest.mark.sampled
 def test_runs_do_not_overlap_when_partitions_move() -> None:
     async def work(group: Group) -> None:
         for _ in range(5):
@@ -222,7 +220,7 @@ def test_runs_do_not_overlap_when_partitions_move() -> None:
             await asyncio.gather(group.start(), app.stop())
         await group.stop()
 
-    for seed in range(histories(5)):
+    for seed in seeds(5):
         group = Group(seed, duration_s=2 * INTERVAL_S)
         simulate(work(group))
         assert len({each.due_s for each in group.runs}) == len(group.runs), f"seed {seed}: a run was repeated"

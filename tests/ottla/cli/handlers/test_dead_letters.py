@@ -117,7 +117,7 @@ def test_a_dead_letter_can_be_discarded(ottla: Ottla, billing: Billing) -> None:
     assert states == ["waiting", "waiting", "discarded"]
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_dead_letters_are_redriven_until_the_program_stops(ottla_cluster: Cluster, billing: Billing) -> None:
     redriving = subprocess.Popen(
         [sys.executable, "-m", "ottla", "dead-letters", "redrive", billing.group, "--every", "1s"],

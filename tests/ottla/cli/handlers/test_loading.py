@@ -61,7 +61,7 @@ def test_an_invalid_app_gets_a_one_sentence_error(folder: Path, target: str, sai
     assert said in str(caught.value)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 @pytest.mark.parametrize(
     ("source", "last"),
     [

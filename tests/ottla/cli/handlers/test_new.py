@@ -15,8 +15,6 @@ from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 
 @pytest.fixture
 def written(ottla: Ottla, service: Service) -> Path:
@@ -42,7 +40,7 @@ def run(folder: Path, *words: str) -> str:
     return done.stdout
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_new_service_passes_its_own_tests_and_linters(written: Path) -> None:
     assert "4 passed" in run(written, "pytest", "-q", "-p", "no:asyncio")
     run(written, "ruff", "check", "--isolated", "--select", "E4,E7,E9,F,I", ".")

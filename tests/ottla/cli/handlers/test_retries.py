@@ -14,7 +14,7 @@ from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
     topic, group = ottla_cluster.topic(), ottla_cluster.group()
     app = App(group, bootstrap=ottla_cluster.grpc)

@@ -12,8 +12,6 @@ from ottla.lab.cluster import Cluster
 from tests.ottla.cli.handlers.conftest import Service
 from tests.timeouts import LIMIT_S
 
-pytestmark = pytest.mark.integration
-
 APP = """
 import contextlib, os, pathlib, time
 import ottla
@@ -51,7 +49,7 @@ def topic(service: Service, ottla_cluster: Cluster) -> str:
     return topic
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_running_handler_comes_to_its_end(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     process = service.run("worker:app")
     ottla_cluster.send(topic, ["slow"])
@@ -61,7 +59,7 @@ def test_a_running_handler_comes_to_its_end(service: Service, ottla_cluster: Clu
     assert "INFO    ottla: process" in service.text("said")
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_process_that_dies_is_replaced(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     (service.folder / "deadly").touch()
     process = service.run("worker", "--workers", "2")
@@ -94,7 +92,7 @@ def handled(service: Service) -> int:
     return int(found[1]) if found else 0
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_health_and_metrics_are_those_of_all_processes(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     process = service.run("worker", "--workers", "2", "--http", "127.0.0.1:0")
     service.until(lambda: page(service, "readyz")[0] == 200)
@@ -116,7 +114,7 @@ def test_health_and_metrics_are_those_of_all_processes(service: Service, ottla_c
     assert service.stop(process) == 0
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_processes_end_in_order_when_the_one_that_has_started_them_is_killed(service: Service, topic: str) -> None:
     process = service.run("worker", "--workers", "2")
     service.until(lambda: len(service.text("began").split()) == 2)
@@ -125,7 +123,7 @@ def test_processes_end_in_order_when_the_one_that_has_started_them_is_killed(ser
     service.until(lambda: len(service.text("ended").split()) == 2)
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_changed_module_is_served_again(service: Service, ottla_cluster: Cluster, topic: str) -> None:
     module = service.folder / "worker.py"
     source = module.read_text()

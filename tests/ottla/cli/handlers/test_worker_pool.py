@@ -60,7 +60,7 @@ def starts(folder: Path, source: str, wanted: int) -> int:
     return count()
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_exit_code_2_does_not_end_the_pool_once_the_app_has_loaded(folder: Path) -> None:
     source = """
 app.run = lambda: os._exit(2)
@@ -81,7 +81,7 @@ def test_an_app_that_has_never_loaded_ends_the_pool(folder: Path, source: str) -
     assert asyncio.run(work()) is ExitCode.UNSERVABLE
 
 
-@pytest.mark.extended
+@pytest.mark.level("nightly")
 def test_a_process_that_holds_the_gil_is_replaced(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,0 +1,49 @@
+# Runs the stages of .ci/run, .ci/nightly and .ci/release, and prints their times and the reasons of failures.
+set -uo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
+
+export PYTHONDONTWRITEBYTECODE=
+logs=$(mktemp -d)
+trap 'rm -rf "$logs"' EXIT
+times=()
+failed=()
+
+# Our own CI has ../shared, and every program. There, a test that skips for lack of one is a failure.
+options=(--durations 10 --tb short)
+if test -d ../shared; then options+=(--require-needs); fi
+
+# run_pytest WORKERS OPTION ...
+run_pytest() { .venv/bin/pytest -q -n "$1" --dist worksteal "${options[@]}" --ignore tests/tidy "${@:2}"; }
+
+# stage NAME COMMAND ...: returns the command's status.
+stage() {
+  local name=$1 began=$SECONDS result=passed
+  echo "=== $name"
+  "${@:2}" </dev/null 2>&1 | tee "$logs/$name" || { result=FAILED; failed+=("$name"); }
+  times+=("$(printf '%-20s %-6s %3d:%02d' "$name" $result $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)))")
+  test $result = passed
+}
+
+print_reason() {
+  echo "=== why $1 failed"
+  if grep -qE '^(FAILED|ERROR) ' "$logs/$1"; then
+    grep -m 15 -E '^E  ' "$logs/$1"
+    grep -m 10 -E '^(FAILED|ERROR) ' "$logs/$1"
+  else
+    tail -n 25 "$logs/$1"
+  fi | cut -c -300
+}
+
+# Adds up the last lines of all runs of pytest, and exits.
+finish() {
+  echo "=== stages"
+  printf '%s\n' "${times[@]}"
+  grep -h '^SKIPPED .*: needs ' "$logs"/* | sed -E 's/.*: (needs [^;:]*).*/skipped: a test that \1/' | sort -u
+  for name in "${failed[@]}"; do print_reason "$name"; done
+  local totals
+  totals=$(grep -hE '^(=+ )?[0-9]+ (passed|failed|skipped).* in [0-9.]+s' "$logs"/* |
+    grep -oE '[0-9]+ (passed|failed|skipped|error)' |
+    awk '{ sum[$2] += $1 } END { for (kind in sum) printf "%d %s, ", sum[kind], kind }')
+  echo "=== ${totals}${#failed[@]} of ${#times[@]} stages failed in ${SECONDS}s ==="
+  exit $((${#failed[@]} > 0))
+}

@@ -1,0 +1,77 @@
+"""The programs and rights that tests name in the marker `needs`. `python -m tests.needs` prints the missing ones."""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable, Mapping
+from functools import cache, partial
+from pathlib import Path
+from typing import NoReturn
+
+import pytest
+
+from ottla.chaos.targets.lossy_file_system import can_mount
+from tests.tracked import ROOT
+
+SHARED = ROOT.parent / "shared"
+"""The maintainers' folder with other projects' test suites and Kafka's tools. A plain clone lacks it."""
+SKIP_PREFIX = "needs "
+
+
+def find_program(name: str) -> str | None:
+    """Return the path of a program. Also searches the folders that Debian keeps off a user's PATH."""
+    folders = [os.environ["PATH"], "/usr/sbin", *map(str, sorted(Path("/usr/lib/postgresql").glob("*/bin")))]
+    return shutil.which(name, path=os.pathsep.join(folders))
+
+
+def succeeds(*command: str) -> bool:
+    """Return whether a program is installed and exits with 0."""
+    return _installed(command[0]) and subprocess.run(command, check=False, capture_output=True).returncode == 0
+
+
+def _installed(*names: str) -> bool:
+    return all(map(find_program, names))
+
+
+def _has_docker() -> bool:
+    return succeeds("docker", "info") and (succeeds("docker", "compose", "version") or _installed("docker-compose"))
+
+
+CHECKS: Mapping[str, Callable[[], bool]] = {
+    "chromium": lambda: _installed("chromium") or _installed("chromium-browser"),
+    "cpp": partial(_installed, "g++", "pkg-config", "protoc", "grpc_cpp_plugin"),
+    "docker": _has_docker,
+    "dotnet": partial(_installed, "dotnet"),
+    "go": partial(_installed, "go"),
+    "haproxy": partial(_installed, "haproxy"),
+    "java": partial(_installed, "java", "javac", "mvn"),
+    "jq": partial(_installed, "jq"),
+    "loop-devices": can_mount,
+    "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
+    "nginx": partial(_installed, "nginx"),
+    "node": partial(_installed, "node", "npm"),
+    "php": partial(succeeds, "php", "-r", "exit(extension_loaded('curl') ? 0 : 1);"),
+    "postgresql": partial(_installed, "initdb"),
+    "prometheus": partial(_installed, "prometheus", "promtool"),
+    "ruby": partial(_installed, "ruby", "grpc_tools_ruby_protoc"),
+    "rust": partial(_installed, "cargo"),
+    "shared": SHARED.exists,
+}
+
+
+@cache
+def is_available(name: str) -> bool:
+    """Return whether this machine has what a key of `CHECKS` stands for."""
+    return CHECKS[name]()
+
+
+def skip_without(what: str) -> NoReturn:
+    """Skip the test because the machine lacks something. With `--require-needs`, the test fails instead."""
+    pytest.skip(SKIP_PREFIX + what)
+
+
+if __name__ == "__main__":
+    if unknown := set(sys.argv[1:]) - CHECKS.keys():
+        sys.exit(f"no test needs {', '.join(sorted(unknown))}: use {', '.join(CHECKS)}")
+    print(*(name for name in sys.argv[1:] or CHECKS if not is_available(name)))

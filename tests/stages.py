@@ -1,0 +1,44 @@
+"""Divides the tests into the stages of `.ci/nightly`. `python -m tests.stages` prints their names."""
+
+import re
+from functools import cache
+
+from tests.tracked import ROOT
+
+NIGHTLY = {
+    "suite-librdkafka": r"compat/test_suites.py.*\[librdkafka",
+    "suites": r"compat/test_suites.py",
+    "old-java-clients": r"compat/clients/test_old_clients.py::test_java_client",
+    "old-clients": r"compat/clients/test_old_clients.py",
+    "kafka-clients": r"compat/clients/",
+    "grpc-languages": r"compat/messaging/test_grpc_page.py",
+    "grpc-clients": r"compat/(messaging|proxies)/",
+    "kafka-tools": r"compat/|ottla/testing/test_outside.py",
+    "compose": r"integration/operations/",
+    "console": r"integration/console/",
+    "endurance": r"integration/(day|endurance)/",
+    "processes": r"integration/",
+    "commands": r"ottla/cli/",
+    "other-tests": r"",
+}
+"""A test of the level `nightly` belongs to the first stage whose pattern matches its id below tests/."""
+NEW_SEEDS = {"seeds-brokers": r"simulation/", "seeds-chaos": r"ottla/chaos/", "seeds-others": r""}
+"""These stages repeat the files of the lower levels that have random inputs, with more and other seeds."""
+STAGES = (*NEW_SEEDS, *NIGHTLY)
+
+
+def stage_of(test_id: str, level: str) -> str | None:
+    """Return the stage that runs a test, or None if `.ci/run` has checked all that it can show."""
+    if level != "nightly" and not _has_random_inputs(test_id.partition("::")[0]):
+        return None
+    stages = NIGHTLY if level == "nightly" else NEW_SEEDS
+    return next(stage for stage, pattern in stages.items() if re.match(f"tests/({pattern})", test_id))
+
+
+@cache
+def _has_random_inputs(path: str) -> bool:
+    return bool(re.search(r"^from (hypothesis|tests\.seeds)\b", (ROOT / path).read_text("utf-8"), re.MULTILINE))
+
+
+if __name__ == "__main__":
+    print(*STAGES)
