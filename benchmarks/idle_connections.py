@@ -10,13 +10,13 @@ import sys
 from benchmarks.group_members import Connection
 from ottla.wire.messages.metadata import MetadataRequest
 
-AT_ONCE = 200
+MAX_CONCURRENT_REQUESTS = 200
 VERSION = 12
 
 
 async def hold(host: str, port: int, count: int) -> None:
     """Open the connections, and keep them until standard input ends."""
-    slots = asyncio.Semaphore(AT_ONCE)
+    slots = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
 
     async def one() -> Connection:
         async with slots:

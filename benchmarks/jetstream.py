@@ -25,7 +25,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import messaging_pb2 as pb
 
-AT_ONCE = 100
+MAX_CONCURRENT_REQUESTS = 100
 NODES = 3
 CONFIG = """
 server_name: n{number}
@@ -68,13 +68,15 @@ async def jetstream(address: str, records: int) -> tuple[float, float]:
             # The cluster has not formed yet.
             await asyncio.sleep(0.2)
     began_s = time.perf_counter()
-    for first in range(0, records, AT_ONCE):
-        await asyncio.gather(*(stream.publish(f"{TOPIC}.{first + each}", VALUE) for each in range(AT_ONCE)))
+    for first in range(0, records, MAX_CONCURRENT_REQUESTS):
+        await asyncio.gather(
+            *(stream.publish(f"{TOPIC}.{first + each}", VALUE) for each in range(MAX_CONCURRENT_REQUESTS))
+        )
     published_s = time.perf_counter() - began_s
     reader = await stream.pull_subscribe(f"{TOPIC}.>", "bench")
     began_s, taken = time.perf_counter(), 0
     while taken < records:
-        messages = await reader.fetch(AT_ONCE)
+        messages = await reader.fetch(MAX_CONCURRENT_REQUESTS)
         for each in messages:
             await each.ack()
         taken += len(messages)
@@ -93,7 +95,7 @@ async def ours(folder: Path, records: int, partitions: int) -> tuple[float, floa
         await cluster.up()
         await fill(cluster, 0, partitions)
         address = cluster.nodes[0].grpc
-        published = await publish_all(address, TOPIC, records, AT_ONCE)
+        published = await publish_all(address, TOPIC, records, MAX_CONCURRENT_REQUESTS)
         order = pb.DELIVERY_ORDER_UNSPECIFIED
         return published, await consume(address, "bench", records, order)
     finally:

@@ -7,7 +7,7 @@ from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_state import LogState
-from ottla.storage.producers.producer_state import WINDOW, BatchMark, ProducerStates
+from ottla.storage.producers.producer_state import WINDOW, BatchMetadata, ProducerStates
 from ottla.storage.segment import Placed
 from ottla.storage.validated_batches import ValidatedBatches, validate_batches
 
@@ -100,7 +100,7 @@ def _find_duplicate(batches: list[tuple[int, BatchHeader]], producers: ProducerS
     return marks[0].first_offset, marks[-1].last_offset + 1
 
 
-def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerStates) -> list[BatchMark | None]:
+def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerStates) -> list[BatchMetadata | None]:
     idempotent = [header.producer_id for _, header in batches if header.producer_id >= 0]
     if not idempotent:
         return []
@@ -110,7 +110,7 @@ def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerSt
             f"up to {WINDOW}"
         )
     trial = producers.fork(set(idempotent))
-    marks: list[BatchMark | None] = []
+    marks: list[BatchMetadata | None] = []
     for _, header in batches:
         mark = trial.check(header)
         if mark is None:

@@ -35,7 +35,7 @@ DELETED_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 TRUNCATED_SUFFIX = f"-truncated{STRAY_SUFFIX}"
 META_VERSION = 1
-CLOSING_AT_ONCE = 8
+MAX_CONCURRENT_CLOSES = 8
 _NAME_MAX = 255
 _LOG_FOLDER = re.compile(r".+-\d+")
 
@@ -371,7 +371,7 @@ class LogDirectory:
         recovery.
         """
         try:
-            slots = asyncio.Semaphore(CLOSING_AT_ONCE)
+            slots = asyncio.Semaphore(MAX_CONCURRENT_CLOSES)
             async with asyncio.TaskGroup() as group:
                 closing = [
                     group.create_task(self._close_log(log, clean, slots)) for log in [*self.logs.values(), *self._extra]

@@ -17,7 +17,7 @@ from ottla.storage.segment import Segment
 from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, Steps, WithJobs, run_steps_in_turn
 
 _EMPTY = memoryview(b"")
-AT_ONCE_BYTES = 8 << 10
+MAX_BYTES_PER_STEP = 8 << 10
 """Compressed batches up to this size are decompressed on the event loop. They decompress to at most 8 MB, which takes
 less time than starting a thread.
 """
@@ -203,7 +203,7 @@ class _TimedBatch:
     @property
     def is_long(self) -> bool:
         """Whether decompressing it would block the event loop noticeably."""
-        return bool(self._header.compression) and self._header.size > AT_ONCE_BYTES
+        return bool(self._header.compression) and self._header.size > MAX_BYTES_PER_STEP
 
     def run_job(self) -> None:
         """Decompress the records."""

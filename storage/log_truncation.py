@@ -8,7 +8,7 @@ from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.work_steps import Steps, run_steps, run_steps_in_turn
 
 
-class CutFacts(NamedTuple):
+class TruncationPlan(NamedTuple):
     """The facts that a truncation to `end` needs; valid while the log's `cuts` is unchanged.
 
     newest: the last segment's largest timestamp after the truncation, and the offset of its batch.
@@ -20,7 +20,7 @@ class CutFacts(NamedTuple):
     newest: tuple[int, int]
 
 
-def truncate_to(log: LogState, offset: int, known: CutFacts | None) -> None:
+def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> None:
     """Remove everything at or after `offset`, as PartitionLog.truncate_to describes."""
     log.check_online()
     start = log.log_start_offset
@@ -45,7 +45,7 @@ def truncate_to(log: LogState, offset: int, known: CutFacts | None) -> None:
         raise log.failed("read", error) from error
 
 
-async def facts_for_truncation(log: LogState, offset: int) -> CutFacts | None:
+async def plan_truncation(log: LogState, offset: int) -> TruncationPlan | None:
     """Read in steps what `truncate_to` needs, as PartitionLog.before_cut describes."""
     if not log.log_start_offset <= offset < log.log_end_offset:
         return None
@@ -55,10 +55,10 @@ async def facts_for_truncation(log: LogState, offset: int) -> CutFacts | None:
         raise log.failed("read", error) from error
 
 
-def _cut_facts(log: LogState, offset: int) -> Steps[CutFacts]:
+def _cut_facts(log: LogState, offset: int) -> Steps[TruncationPlan]:
     segment = log.segments[log.segment_index(offset)]
     end, cuts, producers = segment.cut_point(offset)[0], log.cuts, ProducerStates()
     if len(log.producers):
         producers = yield from producers_at(list(log.segments), end, log.clock_ms)
     newest = yield from segment.newest_before(end)
-    return CutFacts(end, cuts, producers, newest)
+    return TruncationPlan(end, cuts, producers, newest)

@@ -19,7 +19,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, begin, recover
-from ottla.storage.log_truncation import CutFacts
+from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.producers.producer_state import ProducerEntry, ProducerStates
 from ottla.storage.segment import Segment
 from ottla.storage.validated_batches import ValidatedBatches
@@ -197,16 +197,16 @@ class PartitionLog:
 
     # Truncation.
 
-    async def facts_for_truncation(self, offset: int) -> CutFacts | None:
+    async def plan_truncation(self, offset: int) -> TruncationPlan | None:
         """Read in steps what `truncate_to(offset)` needs, so that the truncation does not block the event loop. Returns
         None if there is nothing to truncate.
 
         Raises LogDamagedError, LogOfflineError.
         """
-        return await log_truncation.facts_for_truncation(self._state, offset)
+        return await log_truncation.plan_truncation(self._state, offset)
 
-    def truncate_to(self, offset: int, known: CutFacts | None = None) -> None:
-        """Remove everything at or after `offset`, and the batch that spans it. known: from `facts_for_truncation`.
+    def truncate_to(self, offset: int, known: TruncationPlan | None = None) -> None:
+        """Remove everything at or after `offset`, and the batch that spans it. known: from `plan_truncation`.
 
         Durable with the next flush; until then a power loss may restore all of it, but never a part. Raises
         LogDamagedError, DiskFullError, LogOfflineError.

@@ -25,10 +25,10 @@ _WANTED = {
     if name != PRODUCER
 }
 
-AT_ONCE_BYTES = 16 << 10
-AT_ONCE_RECORDS = 1000
-AT_ONCE_UNPACKED_BYTES = 128 << 10
-AT_ONCE_BATCHES = 500
+MAX_BYTES_PER_STEP = 16 << 10
+MAX_RECORDS_PER_STEP = 1000
+MAX_UNPACKED_BYTES_PER_STEP = 128 << 10
+MAX_BATCHES_PER_STEP = 500
 """Larger batches are validated in a thread if they must be decompressed or compressed."""
 
 
@@ -62,10 +62,10 @@ def may_take_long(batches: Buffer) -> bool:
     size = len(batches)
     if size <= HEADER_BYTES:
         return False
-    if size > AT_ONCE_BYTES or batch_size(batches) != size:
+    if size > MAX_BYTES_PER_STEP or batch_size(batches) != size:
         return True
     compression, count = compression_and_count(batches)
-    return compression != Compression.NONE or count > AT_ONCE_RECORDS
+    return compression != Compression.NONE or count > MAX_RECORDS_PER_STEP
 
 
 def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
@@ -84,7 +84,7 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
         begin, position = position, position + header.size
         count += 1
         packs = wanted not in (None, header.compression)
-        if count > AT_ONCE_BATCHES:
+        if count > MAX_BATCHES_PER_STEP:
             return True
         if (packs or doubts.about(header)) and (count > 1 or _is_large(batches, begin, header, packs=packs)):
             return True
@@ -93,13 +93,13 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
 
 def _is_large(batches: Buffer, position: int, header: BatchHeader, *, packs: bool) -> bool:
     """Return whether decoding a batch takes long. A few compressed bytes may become megabytes."""
-    if header.records_count > AT_ONCE_RECORDS:
+    if header.records_count > MAX_RECORDS_PER_STEP:
         return True
     kind = header.attributes & COMPRESSION_MASK
     if kind not in BEGINNINGS:
-        return packs and header.size > AT_ONCE_BYTES
+        return packs and header.size > MAX_BYTES_PER_STEP
     packed = memoryview(batches)[position + HEADER_BYTES : position + header.size]
-    return header.size > AT_ONCE_BYTES or unpacks_to_more(Compression(kind), packed, AT_ONCE_UNPACKED_BYTES)
+    return header.size > MAX_BYTES_PER_STEP or unpacks_to_more(Compression(kind), packed, MAX_UNPACKED_BYTES_PER_STEP)
 
 
 def recompressed(data: bytearray, wanted: CompressionType) -> bytearray:

@@ -142,7 +142,7 @@ class CoordinatorShard(Generic[MachineT]):
             raise CoordinatorLoadInProgressError(f"this node is still reading {self.partition.name}: try again")
         return self.machine
 
-    def kept_at(self, offset: int) -> bytes | None:
+    def read_value_at(self, offset: int) -> bytes | None:
         """Return the value of a committed record, or None when compaction has removed it. Raises the log's errors."""
         found = self.partition.read(offset, 1, end_offset=self.partition.high_watermark)
         for record in decode_batches(found.batches):
@@ -150,7 +150,7 @@ class CoordinatorShard(Generic[MachineT]):
                 return record.value
         return None
 
-    async def ask(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
+    async def call(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
         """Process a request, store its records, and wait for the answer. Raises CoordinatorError."""
         machine = self.require_loaded()
         pending_reply: PendingReply[AnswerT] = PendingReply(next(self._numbers))
@@ -216,8 +216,8 @@ class CoordinatorShard(Generic[MachineT]):
             self._offset_tracker.next_at(offset)
         self.machine.replay(step.records)
         self._send(step.answers)
-        if step.kept is not None:
-            self._perform(step.kept(), key)
+        if step.on_commit is not None:
+            self._perform(step.on_commit(), key)
             self._schedule(key)
         if key is not None:
             self.on_kept.run(self.machine, key, step.records)
@@ -227,8 +227,8 @@ class CoordinatorShard(Generic[MachineT]):
             return
         cause = self._cause(error)
         self._send([CoordinatorReply(pending_reply, cause) for pending_reply, _ in step.answers])
-        if step.lost is not None:
-            self._perform(step.lost(cause), key)
+        if step.on_failure is not None:
+            self._perform(step.on_failure(cause), key)
             self._schedule(key)
 
     def _cause(self, error: OttlaError) -> OttlaError:

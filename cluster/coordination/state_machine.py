@@ -63,7 +63,7 @@ class CoordinatorStateMachine(Protocol[RecordT]):
 
 @runtime_checkable
 class TracksOffsets(Protocol):
-    """A machine that leaves its values in the log and reads them again by offset (`CoordinatorShard.kept_at`)."""
+    """A machine that leaves its values in the log and reads them again by offset (`CoordinatorShard.read_value_at`)."""
 
     def next_at(self, offset: int, /) -> None:
         """Set the offset of the record read or replayed next; other records of the same step follow it."""

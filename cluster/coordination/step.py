@@ -34,13 +34,13 @@ class CoordinatorReply(NamedTuple):
 class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
     """The decision of a state machine: records to store, answers to send, and follow-up steps.
 
-    `kept` changes the state once the records are committed; `lost` does so when they cannot be.
+    `on_commit` changes the state once the records are committed; `on_failure` does so when they cannot be.
     """
 
     records: list[RecordT] = msgspec.field(default_factory=list)
     answers: list[CoordinatorReply] = msgspec.field(default_factory=list)
-    kept: Callable[[], Self] | None = None
-    lost: Callable[[OttlaError], Self] | None = None
+    on_commit: Callable[[], Self] | None = None
+    on_failure: Callable[[OttlaError], Self] | None = None
 
     def answer(self, pending_reply: PendingReply[AnswerT], response: AnswerT | OttlaError) -> Self:
         """Add an answer."""
@@ -57,11 +57,11 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
         self.answers[:0] = first.answers
         return self
 
-    def when_lost(self, then: Callable[[OttlaError], Self]) -> None:
+    def add_on_failure(self, then: Callable[[OttlaError], Self]) -> None:
         """Add another step, with answers but no records, for the case that the records cannot be committed."""
-        before = self.lost
+        before = self.on_failure
         assert before is not None
-        self.lost = partial(_run_both, before, then)
+        self.on_failure = partial(_run_both, before, then)
 
 
 def _run_both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:

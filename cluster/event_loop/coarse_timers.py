@@ -16,7 +16,7 @@ CLOCK_S = 0.001
 class TimedWait(Protocol):
     """A wait with a time limit."""
 
-    def time_is_up(self) -> None:
+    def on_timeout(self) -> None:
         """End the wait: its time is over."""
 
 
@@ -34,7 +34,7 @@ class CoarseTimers:
         self._timer: asyncio.TimerHandle | None = None
 
     def add(self, waiting: TimedWait, now_s: float, wait_s: float) -> Due:
-        """Call `time_is_up` after `wait_s`, unless `waiting` is removed from the returned dict first."""
+        """Call `on_timeout` after `wait_s`, unless `waiting` is removed from the returned dict first."""
         tick = int((now_s + wait_s) / TICK_S) + 1
         due = self._due.get(tick)
         if due is None:
@@ -65,7 +65,7 @@ class CoarseTimers:
             due = self._due[self._ticks[0]]
             while due and left:
                 left -= 1
-                due.popitem()[0].time_is_up()
+                due.popitem()[0].on_timeout()
             if due:
                 return
             del self._due[heappop(self._ticks)]

@@ -18,7 +18,7 @@ class RoundLimiter:
         self._left = A_ROUND
         self._began_s = 0.0
 
-    def ask(self, begin: Callable[[], None]) -> None:
+    def call(self, begin: Callable[[], None]) -> None:
         """Call `begin` as soon as a slot is free, possibly at once."""
         if self._left == A_ROUND:
             self._begin_round(self._done)
@@ -31,7 +31,7 @@ class RoundLimiter:
     async def acquire(self) -> None:
         """Wait for a slot."""
         turn = asyncio.Event()
-        self.ask(turn.set)
+        self.call(turn.set)
         await turn.wait()
 
     def _begin_round(self, call: Callable[[], None]) -> None:

@@ -171,7 +171,7 @@ class BrokerLease:
         if self.holds:
             # After this timeout the lease has expired, or a later heartbeat has renewed it and brought the metadata.
             with suppress(OttlaError):
-                await self._controller.ask(ReadIndex(), self._session_timeout_ms / 1000)
+                await self._controller.call(ReadIndex(), self._session_timeout_ms / 1000)
 
     def renew_soon(self) -> None:
         """Send the next heartbeat early because the controller should learn of a change."""
@@ -253,7 +253,7 @@ class BrokerLease:
         while True:
             request = self._incarnation.registration()
             try:
-                reply = await self._controller.ask(request, REGISTER_TIMEOUT_S)
+                reply = await self._controller.call(request, REGISTER_TIMEOUT_S)
             except OttlaError as error:
                 if error.code in (ErrorCode.INCONSISTENT_CLUSTER_ID, ErrorCode.UNSUPPORTED_VERSION):
                     raise
@@ -283,7 +283,7 @@ class BrokerLease:
         )
         asked_ms = self._now_ms()
         try:
-            reply = await self._controller.ask(request, self._session_timeout_ms / 2000)
+            reply = await self._controller.call(request, self._session_timeout_ms / 2000)
         except OttlaError as error:
             if request.broker_epoch != self._incarnation.broker_epoch or self._overtaken(asked_ms):
                 return

@@ -46,21 +46,21 @@ class ControllerClient:
         """Answer with this node's controller. Raises NotControllerError if it is not the active one."""
         return await self._controller.submit(request)
 
-    async def ask(self, request: ControllerRequest, timeout_s: float) -> Reply:
+    async def call(self, request: ControllerRequest, timeout_s: float) -> Reply:
         """Return the reply once it is committed and visible in this node's image.
 
         Raises the controller's refusal, or ControllerUnavailableError.
 
         A request whose answer was lost is sent again, so the reply may say that the change already exists.
         """
-        # Not `ask_target`: if the metadata does not arrive in time, another controller must answer.
+        # Not `call_target`: if the metadata does not arrive in time, another controller must answer.
         attempt = partial(self._attempt, request)
         try:
             return await retry_with_backoff(attempt, timeout_s, ATTEMPT_S, retry_on=MOVING, max_pause_s=RETRY_S)
         except RetryTimeoutError as error:
             raise ControllerUnavailableError(f"no active controller answered {error}") from None
 
-    async def ask_once(self, request: ControllerRequest, timeout_s: float) -> Reply:
+    async def call_once(self, request: ControllerRequest, timeout_s: float) -> Reply:
         """Send a request once, without retries. Raises ControllerUnavailableError when the outcome is unknown."""
         try:
             return await self._attempt(request, timeout_s)
@@ -69,7 +69,7 @@ class ControllerClient:
 
     async def _attempt(self, request: ControllerRequest, timeout_s: float) -> Reply:
         async with asyncio.timeout(timeout_s):
-            answer = await self._controllers.ask_target_once(request, timeout_s)
+            answer = await self._controllers.call_target_once(request, timeout_s)
             if isinstance(answer.reply, Refused):
                 raise answer.reply.refusal.to_error()
             await self._metadata.applied(answer.offset)

@@ -2,7 +2,7 @@
 
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
-from ottla.cluster.replication.isr_proposals import IsrAnswer, WantedIsr
+from ottla.cluster.replication.isr_proposals import IsrAnswer, RequestedIsr
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata import requests
@@ -25,14 +25,14 @@ class IsrChannel:
         broker = self._metadata.image.brokers.get(node_id)
         return broker is not None and broker.eligible and broker.broker_epoch == broker_epoch
 
-    async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
+    async def propose(self, proposals: list[RequestedIsr]) -> list[IsrAnswer]:
         """Send the proposals to the controller in one request and return its answers."""
         request = requests.AlterPartition(
             node_id=self._incarnation.node_id,
             broker_epoch=self._incarnation.broker_epoch,
             proposals=tuple(self._asked(each) for each in proposals),
         )
-        reply = await self._controller.ask_once(request, TIMEOUT_S)
+        reply = await self._controller.call_once(request, TIMEOUT_S)
         assert isinstance(reply, PartitionsAltered), reply
         return [
             IsrAnswer(
@@ -42,7 +42,7 @@ class IsrChannel:
             for each in reply.partitions
         ]
 
-    def _asked(self, proposal: WantedIsr) -> requests.IsrProposal:
+    def _asked(self, proposal: RequestedIsr) -> requests.IsrProposal:
         own = self._incarnation
         return requests.IsrProposal(
             topic_id=proposal.identity.topic_id,

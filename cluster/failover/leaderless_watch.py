@@ -11,11 +11,11 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.cluster.errors import UnknownLeaderEpochError
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
-from ottla.kraft.metadata.brokers import AT_ONCE
+from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import LeadersElected
@@ -69,7 +69,7 @@ class LeaderlessWatch:
         self._directory = directory
         self._incarnation = incarnation
         self._static = static
-        self._lines = RepeatedLines(log)
+        self._lines = RateLimitedLogger(log)
         self._logged: dict[tuple[UUID, int], tuple[str, tuple[int, ...]]] = {}
         self._changed = asyncio.Event()
         metadata.on_change.add(lambda _old, _new: self._changed.set())
@@ -103,18 +103,18 @@ class LeaderlessWatch:
                     self._log_wait(partition, "for all of these nodes, to elect the most complete log", partition.down)
                 else:
                     ready.append(partition)
-            for first in range(0, len(ready), AT_ONCE):
+            for first in range(0, len(ready), MAX_PARTITIONS_PER_STEP):
                 # Try again later, unless they have leaders by then.
                 self._changed.set()
                 with suppress(NotControllerError):
-                    await self._recover(image, ready[first : first + AT_ONCE])
+                    await self._recover(image, ready[first : first + MAX_PARTITIONS_PER_STEP])
 
     async def _recover(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition]) -> None:
         """Elect leaders for the partitions whose replicas all answer. Raises NotControllerError."""
         request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
         async with asyncio.TaskGroup() as tasks:
             asked = {
-                node_id: tasks.create_task(self._brokers.ask_or_none(node_id, request, ATTEMPT_S))
+                node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
                 for node_id in sorted({replica for partition in partitions for replica in partition.replicas})
             }
         replies = {node_id: reply for node_id, task in asked.items() if (reply := task.result()) is not None}

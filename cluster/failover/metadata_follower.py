@@ -16,7 +16,7 @@ from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, loc
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.failover.throttles import throttle
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
@@ -29,7 +29,7 @@ log = get_logger("failover")
 
 RETRY_MISSING_S = 2.0
 LOST_METADATA = "the metadata does not name it, and metadata that this node had applied is lost"
-AT_ONCE = 50
+MAX_PARTITIONS_PER_STEP = 50
 """Replicas whose logs are created or deleted together, so that other tasks run every few milliseconds."""
 
 
@@ -75,7 +75,7 @@ class MetadataFollower:
         self._metadata_lost = False
         self._saved = True
         self._wake = asyncio.Event()
-        self._lines = RepeatedLines(log)
+        self._lines = RateLimitedLogger(log)
 
     def start_following(self) -> None:
         """Apply the newest image and all later ones, now that this broker is registered."""
@@ -198,7 +198,7 @@ class MetadataFollower:
 
     async def _remove_leaving(self) -> None:
         while self._leaving:
-            some = dict(islice(self._leaving.items(), AT_ONCE))
+            some = dict(islice(self._leaving.items(), MAX_PARTITIONS_PER_STEP))
             await self._replicas.set_aside({identity: each.reason for identity, each in some.items() if each.stray})
             await self._replicas.delete({identity: each.reason for identity, each in some.items() if not each.stray})
             for identity in some:
@@ -214,8 +214,8 @@ class MetadataFollower:
         missing = tuple(each for each, found in self._missing.items() if found.offset <= applied)
         begun = []
         since_ms = min((each.since_ms for each in self._missing.values()), default=0)
-        for first in range(0, len(missing), AT_ONCE):
-            some = missing[first : first + AT_ONCE]
+        for first in range(0, len(missing), MAX_PARTITIONS_PER_STEP):
+            some = missing[first : first + MAX_PARTITIONS_PER_STEP]
             begun += await self._make_some(some, saved)
             self.pending_logs.end_pending(some)
         self._log_leaderships(begun, self._now_ms() - since_ms)

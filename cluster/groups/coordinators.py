@@ -18,7 +18,7 @@ from ottla.cluster.groups.consumer.hosted import to_wake
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.member_watches import MemberWatches
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey
-from ottla.cluster.groups.requests import HostGone, PositionsExpire, TopicsGone
+from ottla.cluster.groups.requests import ExpireOffsets, HostGone, TopicsGone
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.kraft.metadata.image import MetadataImage
@@ -85,7 +85,7 @@ class Coordinators:
                 if behind is not None:
                     self._behind.append(behind)
                 for shard in self._runtime.shards():
-                    shard.submit_event(PositionsExpire(self._behind))
+                    shard.submit_event(ExpireOffsets(self._behind))
 
     def new_machine(self) -> Coordinator:
         """Return a coordinator with the current settings, topics and nodes."""

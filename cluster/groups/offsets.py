@@ -97,7 +97,7 @@ class CommittedOffsets:
                 self._coming[group] = left
             return GroupStep()
 
-        return GroupStep(records=records, kept=commit_ended, lost=commit_ended)
+        return GroupStep(records=records, on_commit=commit_ended, on_failure=commit_ended)
 
     def correct_times(self, behind: ClockLag) -> list[GroupStep]:
         """Rewrite offsets that were committed while the clock was behind; otherwise they would expire too soon.

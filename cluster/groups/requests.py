@@ -164,7 +164,7 @@ class TopicsGone(Struct, frozen=True):
         return (coordinator.forget_gone(),)
 
 
-class PositionsExpire(Struct, frozen=True):
+class ExpireOffsets(Struct, frozen=True):
     """Expire unused offsets. behind: all corrections of a clock that was behind, in order."""
 
     behind: Sequence[ClockLag] = ()

@@ -4,7 +4,7 @@ import asyncio
 import logging
 from typing import cast
 
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.services.address_quotas import AddressQuotas
@@ -33,7 +33,7 @@ class ConnectionGate:
         self._bucket = TokenBucket(rate, 0.0)
         self._waiting = FairShares[GatedConnection]()
         self._retry: asyncio.TimerHandle | None = None
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
 
     def gating(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
         """Return the protocol for a new socket. `protocol` gets the socket when the limits allow it."""

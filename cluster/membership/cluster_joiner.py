@@ -10,7 +10,7 @@ from typing import NamedTuple
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum
 from ottla.cluster.membership.introductions import request_introduction
-from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, KeepAsking, NodeIntroduction, next_step
+from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, NodeIntroduction, RetryJoin, next_step
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
@@ -194,7 +194,7 @@ class ClusterJoiner:
                 return True
             case JoinCluster(through):
                 return await self._join({node: self._found_at.get(node, "") for node in through})
-            case KeepAsking(reason):
+            case RetryJoin(reason):
                 self._log_reason(reason)
         return False
 

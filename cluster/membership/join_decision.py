@@ -40,13 +40,13 @@ class JoinCluster(NamedTuple):
     nodes: tuple[int, ...]
 
 
-class KeepAsking(NamedTuple):
+class RetryJoin(NamedTuple):
     """Keep asking. reason: what the node waits for, and what an operator can do."""
 
     reason: str
 
 
-def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> FormCluster | JoinCluster | KeepAsking:
+def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> FormCluster | JoinCluster | RetryJoin:
     """Return the next step. heard: the answers of this round, by the id that was asked."""
     answers = {node: each for node, each in heard.items() if each.node_id == node != own.node_id}
     members = {node: each for node, each in answers.items() if not each.is_new}
@@ -54,34 +54,34 @@ def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> F
         members = {node: each for node, each in members.items() if each.cluster_id in ("", own.cluster_id)}
     clusters = {each.cluster_id for each in members.values() if each.cluster_id}
     if len(clusters) > 1:
-        return KeepAsking(_describe_conflict(members))
+        return RetryJoin(_describe_conflict(members))
     if members:
         newest = max(each.recoveries for each in members.values())
         return JoinCluster(tuple(sorted(node for node, each in members.items() if each.recoveries == newest)))
     if own.cluster_id:
-        return KeepAsking(_none_of_ours(own, answers))
+        return RetryJoin(_none_of_ours(own, answers))
     return _found_or_wait(own, answers)
 
 
-def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> FormCluster | KeepAsking:
+def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> FormCluster | RetryJoin:
     others = [node for node in sorted(own.voters) if node != own.node_id]
     missing = [node for node in others if node not in answers]
     if missing:
-        return KeepAsking(
+        return RetryJoin(
             f"node {own.node_id} is new and waits for {nodes(missing)}: a cluster is created when every voter of "
             f"controller.quorum.voters has answered that it is new, and joined when one of them belongs to it. Start "
             f"{nodes(missing)}, or correct the list"
         )
     for node in others:
         if sorted(answers[node].voters) != sorted(own.voters):
-            return KeepAsking(
+            return RetryJoin(
                 f"node {own.node_id} has the voters {_ids(own.voters)} in controller.quorum.voters, node {node} has "
                 f"{_ids(answers[node].voters)}: no cluster is created until both lists match"
             )
     if own.node_id not in own.voters:
-        return KeepAsking(f"{nodes(others)} will create the cluster that node {own.node_id} waits for")
+        return RetryJoin(f"{nodes(others)} will create the cluster that node {own.node_id} waits for")
     if own.node_id != min(own.voters):
-        return KeepAsking(f"node {min(own.voters)} is about to create the cluster")
+        return RetryJoin(f"node {min(own.voters)} is about to create the cluster")
     return FormCluster()
 
 

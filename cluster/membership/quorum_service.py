@@ -128,25 +128,25 @@ class QuorumService:
     async def describe(self) -> QuorumDescription:
         """Return the leader's view of the quorum, or this node's if it does not answer."""
         try:
-            answer = await self._leaders.ask_target(_Describe(), 1.0)
+            answer = await self._leaders.call_target(_Describe(), 1.0)
         except OttlaError:
             return self._description()
         return answer.description or self._description()
 
     async def add(self, node_id: int) -> None:
         """Make a learner a voter once it has caught up. Raises VoterError, MembershipBusyError."""
-        await self._leaders.ask_target(_Add(node_id), CATCH_UP_TIMEOUT_S, CATCH_UP_TIMEOUT_S)
+        await self._leaders.call_target(_Add(node_id), CATCH_UP_TIMEOUT_S, CATCH_UP_TIMEOUT_S)
 
     async def remove(self, node_id: int) -> None:
         """Remove a member. Raises VoterError and the Raft driver's refusals."""
-        await self._leaders.ask_target(_Remove(node_id), TIMEOUT_S, TIMEOUT_S)
+        await self._leaders.call_target(_Remove(node_id), TIMEOUT_S, TIMEOUT_S)
 
     async def transfer(self, node_id: int) -> int:
         """Move leadership to a voter (-1: the most advanced one) and return the new leader.
 
         Raises the Raft driver's refusals.
         """
-        return (await self._leaders.ask_target(_Transfer(node_id), TIMEOUT_S, TIMEOUT_S)).leader_id
+        return (await self._leaders.call_target(_Transfer(node_id), TIMEOUT_S, TIMEOUT_S)).leader_id
 
     async def join(self, through: Mapping[int, str], request: JoinQuorum) -> Refusal | None:
         """Ask these nodes in turn until the leader has carried out the request. Returns a refusal if it has not."""
@@ -156,7 +156,7 @@ class QuorumService:
                 if node_id == self._node_id:
                     await self._carry_out(request)
                 else:
-                    await self._leaders.ask(Peer(node_id, address), request, JOIN_TIMEOUT_S)
+                    await self._leaders.call(Peer(node_id, address), request, JOIN_TIMEOUT_S)
                 return None
             except OttlaError as error:
                 if refusal is None or error.code != ErrorCode.NOT_CONTROLLER:
@@ -167,7 +167,7 @@ class QuorumService:
         """Answer another node. A request to join is forwarded to the leader once."""
         if isinstance(request, JoinQuorum) and not request.forwarded:
             leader = await self._controller.find(request)
-            return await self._leaders.ask(leader, msgspec.structs.replace(request, forwarded=True), JOIN_TIMEOUT_S)
+            return await self._leaders.call(leader, msgspec.structs.replace(request, forwarded=True), JOIN_TIMEOUT_S)
         return await self._carry_out(request)
 
     async def _carry_out(self, request: _Request) -> _QuorumReply:

@@ -73,7 +73,7 @@ class ClusterFacts(NamedTuple):
     groups: Sequence[CoordinatedGroup]
 
 
-class ClusterSurvey:
+class ClusterCollector:
     """Queries all nodes, at most once a second."""
 
     def __init__(self, reporter: Reporter, peers: PeerRpc, metadata: Metadata, clock: Clock) -> None:
@@ -129,7 +129,7 @@ class ClusterSurvey:
 
     async def _ask(self, node_id: int, question: ReporterQuery) -> ReporterReply:
         """Return an empty reply for a node that is down; monitoring then shows a gap."""
-        return await self.reporters.ask_or_none(node_id, question, TIMEOUT_S) or ReporterReply()
+        return await self.reporters.call_or_none(node_id, question, TIMEOUT_S) or ReporterReply()
 
 
 async def _offsets(image: MetadataImage, reports: Sequence[NodeReport]) -> dict[tuple[str, int], PartitionOffsets]:

@@ -14,7 +14,7 @@ from ottla.cluster.metrics.audit_names import audit_families
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one
 from ottla.cluster.metrics.histograms import histogram
-from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
+from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.kraft.raft.ready import Role
 
@@ -46,7 +46,7 @@ TOPIC_METERS = (
 )
 
 
-async def families(facts: NodeFacts, spelling: MetricSpelling) -> list[Family]:
+async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family]:
     """Return all metrics of the node. Families with a series for each partition come last."""
     return [
         *_process(facts),
@@ -66,7 +66,7 @@ def _gauge(name: str, meaning: str, value: float) -> Family:
     return one(name, MetricKind.GAUGE, meaning, value)
 
 
-def _process(facts: NodeFacts) -> Iterator[Family]:
+def _process(facts: NodeSnapshot) -> Iterator[Family]:
     process = facts.process
     yield one("process_cpu_seconds_total", MetricKind.COUNTER, "Processor time.", process.cpu_s)
     yield _gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
@@ -91,7 +91,7 @@ def _process(facts: NodeFacts) -> Iterator[Family]:
     )
 
 
-def _brokers_share(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+def _brokers_share(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     counts, prefix = facts.counts, "kafka_server_replicamanager"
     yield _gauge(f"{prefix}_leadercount", "Partitions that this node leads.", counts.led)
     yield _gauge(f"{prefix}_partitioncount", "Replicas of this node.", len(facts.replicas))
@@ -121,7 +121,7 @@ def _brokers_share(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Famil
     )
 
 
-def _cluster(facts: NodeFacts) -> Iterator[Family]:
+def _cluster(facts: NodeSnapshot) -> Iterator[Family]:
     """Yield metrics that are the same on all nodes, for alerts that must not depend on which nodes are scraped."""
     found = facts.cluster
     for name, meaning, value in (
@@ -134,7 +134,7 @@ def _cluster(facts: NodeFacts) -> Iterator[Family]:
         yield _gauge(f"ottla_cluster_{name}", meaning, value)
 
 
-def _controller(facts: NodeFacts) -> Iterator[Family]:
+def _controller(facts: NodeSnapshot) -> Iterator[Family]:
     prefix = "kafka_controller_kafkacontroller"
     found = facts.cluster if facts.is_controller else ClusterCounts()
     active = int(facts.is_controller)
@@ -161,7 +161,7 @@ def _controller(facts: NodeFacts) -> Iterator[Family]:
     )
 
 
-def _quorum(facts: NodeFacts, prefix: str) -> Iterator[Family]:
+def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
     status, commits = facts.quorum.status, facts.quorum.commits
     leader = -1 if status.leader_id is None else status.leader_id
     yield _gauge(f"{prefix}_current_leader", "The leader of the metadata quorum, -1 if unknown.", leader)
@@ -195,7 +195,7 @@ def _quorum(facts: NodeFacts, prefix: str) -> Iterator[Family]:
         yield one(f"{prefix}_{name}_count", MetricKind.ANY, meaning, ERRORS_OF_METADATA)
 
 
-def _requests(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     prefix = "kafka_network_requestmetrics"
     yield Family(
         f"{prefix}_requests{spelling.meter}",
@@ -221,7 +221,7 @@ def _requests(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
     )
 
 
-def _topics(facts: NodeFacts, spelling: MetricSpelling) -> Iterator[Family]:
+def _topics(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:
     counted: list[tuple[str, TopicCounters]] = [("", facts.total)]
     counted += [(labels(topic=name), each) for name, each in facts.topics.items()]
     for name, field, meaning in TOPIC_METERS:

@@ -31,5 +31,5 @@ class NextRecordTimestamps:
 
     async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
         question = GetRecordTimestamps(tuple(positions[:AGES_MAX]))
-        if found := await self._reporters.ask_or_none(leader, question, self._timeout_s):
+        if found := await self._reporters.call_or_none(leader, question, self._timeout_s):
             self.written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))

@@ -12,13 +12,13 @@ from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, total_lag
 from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, escaped, labels, one
 from ottla.cluster.metrics.histograms import histogram
-from ottla.cluster.metrics.node_facts import NodeFacts, ReplicaFacts
+from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 
 REQUESTS = {"Produce": "produce", "FetchConsumer": "consume"}
 VERSION = version("ottla")
 
 
-async def families(node: NodeFacts, cluster: ClusterFacts) -> list[Family]:
+async def families(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]:
     """Return all metrics that have a counterpart in Ottla."""
     groups = [each for each in cluster.groups if each.coordinator == node.node_id]
     return [
@@ -30,7 +30,7 @@ async def families(node: NodeFacts, cluster: ClusterFacts) -> list[Family]:
     ]
 
 
-def _cluster(node: NodeFacts) -> Iterator[Family]:
+def _cluster(node: NodeSnapshot) -> Iterator[Family]:
     found = node.cluster
     if not node.is_controller:
         return
@@ -43,7 +43,7 @@ def _cluster(node: NodeFacts) -> Iterator[Family]:
         yield one(f"redpanda_cluster_{name}", MetricKind.GAUGE, meaning, value)
 
 
-def _process(node: NodeFacts) -> Iterator[Family]:
+def _process(node: NodeSnapshot) -> Iterator[Family]:
     for name, meaning, value in (
         ("storage_disk_free_bytes", "Free space on the data directory's disk.", node.disk_free_bytes),
         ("storage_disk_total_bytes", "Size of the data directory's disk.", node.disk_total_bytes),
@@ -57,7 +57,7 @@ def _process(node: NodeFacts) -> Iterator[Family]:
     yield Family("redpanda_application_build", MetricKind.ANY, "The release of this node.", build)
 
 
-def _traffic(node: NodeFacts) -> Iterator[Family]:
+def _traffic(node: NodeSnapshot) -> Iterator[Family]:
     topics = [(f'redpanda_namespace="kafka",redpanda_topic="{name}"', each) for name, each in node.topics.items()]
     yield Family(
         "redpanda_kafka_request_bytes_total",
@@ -130,7 +130,7 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
     ]
 
 
-async def _partitions(node: NodeFacts, cluster: ClusterFacts) -> list[Family]:
+async def _partitions(node: NodeSnapshot, cluster: ClusterFacts) -> list[Family]:
     rows: list[tuple[str, ReplicaFacts]] = [
         (labels(redpanda_namespace="kafka", redpanda_topic=each.topic, redpanda_partition=each.partition), each)
         async for each in in_slices(node.replicas)

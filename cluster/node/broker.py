@@ -24,7 +24,7 @@ from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.membership import directory_id
 from ottla.cluster.membership.cluster_joiner import ClusterJoiner, Identity
 from ottla.cluster.membership.foreign_voter_check import ForeignVoterCheck
@@ -43,7 +43,7 @@ from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
-from ottla.cluster.metrics.cluster_facts import ClusterSurvey
+from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
@@ -343,7 +343,7 @@ class Broker:
             JoinLimiter(),
             ServiceEpoch(self.admin),
             CoarseTimers(),
-            RepeatedLines(get_logger("consumers"), LASTING_S),
+            RateLimitedLogger(get_logger("consumers"), LASTING_S),
             self.authorizer,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_limit())
@@ -355,7 +355,7 @@ class Broker:
     def _make_reporting(self) -> None:
         """Create the parts that report measurements of this node and the cluster."""
         self.reporter = Reporter(self.node_id, self.replicas, self.coordinators)
-        self.survey = ClusterSurvey(self.reporter, self.rpc, self.metadata, self.clock)
+        self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 
     def _connect(self) -> None:
         """Connect events to their handlers. The order matters."""

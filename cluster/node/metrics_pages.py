@@ -6,7 +6,7 @@ from typing import Protocol
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json, refusal
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
-from ottla.cluster.metrics.cluster_facts import ClusterSurvey
+from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.exposition import OPENMETRICS, PLAIN, Family, render
 from ottla.cluster.node.node_survey import FRESH_S, NodeSurvey
 from ottla.kraft.metadata_cache import Metadata
@@ -42,7 +42,7 @@ class ClusterMetrics:
     nothing is counted twice.
     """
 
-    def __init__(self, node: NodeSurvey, cluster: ClusterSurvey) -> None:
+    def __init__(self, node: NodeSurvey, cluster: ClusterCollector) -> None:
         self._node = node
         self._cluster = cluster
 
@@ -58,7 +58,7 @@ class ClusterMetrics:
 class RedpandaMetrics:
     """/public_metrics: this node, with the names of Redpanda."""
 
-    def __init__(self, node: NodeSurvey, cluster: ClusterSurvey) -> None:
+    def __init__(self, node: NodeSurvey, cluster: ClusterCollector) -> None:
         self._node = node
         self._cluster = cluster
 

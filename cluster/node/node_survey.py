@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from ottla.cluster.counters import NodeCounters, TrafficCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
-from ottla.cluster.metrics.node_facts import NodeFacts, QuorumFacts, ReplicaCounts, ReplicaFacts
+from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
 from ottla.cluster.metrics.process import process_facts
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
@@ -33,7 +33,7 @@ class NodeSurvey:
         self._counters = counters
         self._connections = connections
         self._looking = asyncio.Lock()
-        self._facts: NodeFacts | None = None
+        self._facts: NodeSnapshot | None = None
         self._looked_s = self._remembered_s = -RECENT_S
         self._before: dict[str, Durations] = {}
         self._remembered: dict[str, Durations] = {}
@@ -45,7 +45,7 @@ class NodeSurvey:
         """Return whether this node serves clients, which also means that its metadata is up to date."""
         return not self._broker.readiness.reason
 
-    async def facts(self) -> NodeFacts:
+    async def facts(self) -> NodeSnapshot:
         """Return facts that are at most a second old."""
         async with self._looking:
             now_s = asyncio.get_running_loop().time()
@@ -54,7 +54,7 @@ class NodeSurvey:
                 self._looked_s = now_s
             return self._facts
 
-    async def _collect_facts(self, now_s: float) -> NodeFacts:
+    async def _collect_facts(self, now_s: float) -> NodeSnapshot:
         broker = self._broker
         partitions = list(broker.replicas.partitions.values())
         _keep_topics(self._counters.traffic, partitions)
@@ -65,7 +65,7 @@ class NodeSurvey:
         recent = self._recent({**requests, COMMIT: self._counters.commits}, now_s)
         stray_logs = await broker.replicas.stray_logs.all()
         quorum = self._quorum(recent.pop(COMMIT), now_s)
-        return NodeFacts(
+        return NodeSnapshot(
             broker.node_id,
             broker.image,
             not broker.readiness.reason,

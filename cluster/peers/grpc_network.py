@@ -16,7 +16,7 @@ import grpc
 import grpc.aio
 
 from ottla.certificates.errors import CertificateError
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.connecting import connect
 from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
 from ottla.cluster.peers.grpc_relay import GrpcRelay
@@ -130,7 +130,7 @@ class GrpcPeerNetwork:
         self.listener_tls = tls if tls is not None and tls.listens else None
         self._plain: set[Peer] = set()
         """The peers whose listeners did not use TLS at the last connection, while the cluster changes to TLS."""
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self._channels: dict[_PeerChannel, grpc.aio.Channel] = {}
         self._server: grpc.aio.Server | None = None
         self._relay: GrpcRelay | None = None

@@ -20,7 +20,7 @@ from urllib.parse import unquote
 
 import grpc.aio
 
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.ports import ListenerError, ListeningPort, SocketSecurity
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
@@ -65,7 +65,7 @@ class GrpcRelay:
         self._connections_max = relayed_connections_max()
         self._connections: dict[str, RelayedConnection] = {}
         self._pending = FairShares[RelayedConnection]()
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self.scratch = memoryview(bytearray(CHUNK_BYTES))
         """The receive buffer of all connections."""
 

@@ -3,10 +3,10 @@
     PULL = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
     ...
     self._pulls = rpc.register(PULL, handler, coordinators)
-    reply = await self._pulls.ask_target(query, timeout_s)
+    reply = await self._pulls.call_target(query, timeout_s)
 
-`ask_target` finds the node, here the coordinator of a group, and retries until it has answered. A caller whose request
-changes between attempts calls `ask_target_once` from `retry_with_backoff`. `ask` sends one request to a given node. A
+`call_target` finds the node, here the coordinator of a group, and retries until it has answered. A caller whose request
+changes between attempts calls `call_target_once` from `retry_with_backoff`. `call` sends one request to a given node. A
 request to the node itself calls the handler directly.
 """
 
@@ -126,7 +126,7 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
         self._handler = handler
         self._target = target
 
-    async def ask_target(self, request: RequestT, timeout_s: float, attempt_s: float = ATTEMPT_S) -> ReplyT:
+    async def call_target(self, request: RequestT, timeout_s: float, attempt_s: float = ATTEMPT_S) -> ReplyT:
         """Send a request to its target until it is answered, and return the reply. The target may receive it twice.
 
         Raises the handler's error if it is not retriable, and PeerGoneError after `timeout_s`.
@@ -140,14 +140,14 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
     async def _attempt(self, target: RpcTarget[RequestT], request: RequestT, timeout_s: float) -> ReplyT:
         node_id = await target.find(request)
         async with asyncio.timeout(timeout_s):
-            return await self.ask(node_id, request, timeout_s)
+            return await self.call(node_id, request, timeout_s)
 
-    async def ask_target_once(self, request: RequestT, timeout_s: float) -> ReplyT:
-        """Send a request to its current target without retries. Raises the errors of `ask` and `RpcTarget.find`."""
+    async def call_target_once(self, request: RequestT, timeout_s: float) -> ReplyT:
+        """Send a request to its current target without retries. Raises the errors of `call` and `RpcTarget.find`."""
         assert self._target is not None, self._method.name
-        return await self.ask(await self._target.find(request), request, timeout_s)
+        return await self.call(await self._target.find(request), request, timeout_s)
 
-    async def ask(self, node: int | Peer, request: RequestT, timeout_s: float) -> ReplyT:
+    async def call(self, node: int | Peer, request: RequestT, timeout_s: float) -> ReplyT:
         """Return a node's reply. Raises the handler's error, and PeerGoneError when the node does not answer.
 
         node: its id, or a `Peer` if the metadata does not contain the node yet. timeout_s: does not limit this node's
@@ -165,10 +165,10 @@ class RpcEndpoint(Generic[RequestT, ReplyT]):
             raise PeerGoneError(f"node {node_id} sent an invalid reply: {error}") from error
         raise found.refusal.to_error()
 
-    async def ask_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
+    async def call_or_none(self, node_id: int, request: RequestT, timeout_s: float) -> ReplyT | None:
         """Return a node's reply, or None if it is down, refuses, or runs a release that lacks the request."""
         try:
-            return await self.ask(node_id, request, timeout_s)
+            return await self.call(node_id, request, timeout_s)
         except OttlaError:
             return None
 

@@ -7,7 +7,7 @@ other records, and nothing is deleted, because the other replicas may be damaged
 import asyncio
 import logging
 
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.replication.isr_proposals import IsrProposals
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -28,7 +28,7 @@ class DamagedReplicas:
         # The offset of the latest failed read of each partition.
         self._found: dict[Partition, int] = {}
         self._has_found = asyncio.Event()
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
 
     def add_damage(self, partition: Partition, offset: int, error: LogDamagedError) -> None:
         """Report that a read from this offset has failed."""

@@ -9,7 +9,7 @@ import asyncio
 import logging
 
 from ottla.callbacks import Callbacks
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DiskFullError
@@ -33,7 +33,7 @@ class DiskGuard:
         self.on_change: Callbacks[bool] = Callbacks()
         self._disk = disk
         self._reserve_bytes = reserve_bytes
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self.full = False
 
     def require_room(self, what: str) -> None:

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from ottla.clock import Clock
 from ottla.cluster.clocks.recorded_times import RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -37,7 +37,7 @@ class Housekeeping:
         loaded_ms: int | None = None,
     ) -> None:
         self._config = config
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self._replicas = replicas
         self._clock = clock
         self._interval_s = interval_ms / 1000

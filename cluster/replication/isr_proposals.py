@@ -13,7 +13,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode, OttlaError
@@ -33,7 +33,7 @@ MAX_BATCH = 250
 """The controller processes a batch in one step of some 10 ms."""
 
 
-class WantedIsr(NamedTuple):
+class RequestedIsr(NamedTuple):
     """The ISR that a leader proposes. members: node id -> the broker epoch that the leader has seen (KIP-903).
 
     doubtful: an earlier sending may still take effect. log_lost: the leader cannot read its log, so another node should
@@ -62,7 +62,7 @@ class IsrController(Protocol):
         """Return whether that broker epoch may be in an ISR, as far as this node knows: alive and not shutting down."""
         ...
 
-    async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
+    async def propose(self, proposals: list[RequestedIsr]) -> list[IsrAnswer]:
         """Send once. Raises OttlaError when the outcome is unknown."""
         ...
 
@@ -72,9 +72,9 @@ class IsrProposals:
 
     def __init__(self, controller: IsrController) -> None:
         self._controller = controller
-        self._waiting: dict[TopicIdPartition, tuple[Partition, WantedIsr]] = {}
+        self._waiting: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
         self._resting: dict[Partition, None] = {}
-        self._lines = RepeatedLines(log)
+        self._lines = RateLimitedLogger(log)
         self._unreported = False
         # Loop time at which the last of the refused proposals is due again.
         self._last_again_s = 0.0
@@ -124,7 +124,9 @@ class IsrProposals:
         Nothing changes when no other node has all acknowledged records.
         """
         wanted = [
-            WantedIsr(identity, found.leader_epoch, found.partition_epoch, dict.fromkeys(found.isr, -1), log_lost=True)
+            RequestedIsr(
+                identity, found.leader_epoch, found.partition_epoch, dict.fromkeys(found.isr, -1), log_lost=True
+            )
             for identity, found in led.items()
         ]
         for first in range(0, len(wanted), MAX_BATCH):
@@ -164,11 +166,11 @@ class IsrProposals:
     def _send(self, partition: Partition, state: LeaderState, members: Mapping[int, int]) -> None:
         self._waiting[partition.identity] = (
             partition,
-            WantedIsr(partition.identity, state.leader_epoch, state.partition_epoch, members),
+            RequestedIsr(partition.identity, state.leader_epoch, state.partition_epoch, members),
         )
         self._wake.set()
 
-    async def _ask(self, batch: list[tuple[Partition, WantedIsr]]) -> None:
+    async def _ask(self, batch: list[tuple[Partition, RequestedIsr]]) -> None:
         try:
             answers = await self._controller.propose([each for _, each in batch])
         except OttlaError as error:
@@ -192,7 +194,7 @@ class IsrProposals:
             else:
                 self._again_later(partition, proposal._replace(doubtful=True))
 
-    def _refused(self, partition: Partition, proposal: WantedIsr) -> None:
+    def _refused(self, partition: Partition, proposal: RequestedIsr) -> None:
         state = partition.role
         assert isinstance(state, LeaderState), "only a leader's proposals are still wanted"
         if proposal.doubtful:
@@ -216,7 +218,7 @@ class IsrProposals:
 
         asyncio.get_running_loop().call_at(self._free_s(), end_backoff)
 
-    def _again_later(self, partition: Partition, proposal: WantedIsr) -> None:
+    def _again_later(self, partition: Partition, proposal: RequestedIsr) -> None:
         asyncio.get_running_loop().call_at(self._free_s(), self._requeue, [(partition, proposal)])
 
     def _free_s(self) -> float:
@@ -225,13 +227,13 @@ class IsrProposals:
         self._last_again_s = max(soonest_s, self._last_again_s + 1 / REFUSED_PER_S)
         return self._last_again_s
 
-    def _requeue(self, batch: Iterable[tuple[Partition, WantedIsr]]) -> None:
+    def _requeue(self, batch: Iterable[tuple[Partition, RequestedIsr]]) -> None:
         for partition, proposal in batch:
             self._waiting.setdefault(proposal.identity, (partition, proposal))
         self._wake.set()
 
 
-def _still_wanted(partition: Partition, proposal: WantedIsr) -> bool:
+def _still_wanted(partition: Partition, proposal: RequestedIsr) -> bool:
     state = partition.role
     return (
         isinstance(state, LeaderState)

@@ -21,7 +21,7 @@ from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
-from ottla.storage.log_truncation import CutFacts
+from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.validated_batches import ValidatedBatches
@@ -283,7 +283,7 @@ class Partition:
             role.high_watermark = reached
             self.on_commit.run()
 
-    def truncate(self, offset: int, known: CutFacts | None = None) -> None:
+    def truncate(self, offset: int, known: TruncationPlan | None = None) -> None:
         """Truncate a follower's log. The high watermark decreases only after an unclean election."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader never cuts its log"

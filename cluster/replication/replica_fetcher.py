@@ -12,7 +12,7 @@ from uuid import UUID
 import msgspec
 
 from ottla.clock import Clock
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream
 from ottla.cluster.replication.frames import (
@@ -35,7 +35,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError
-from ottla.storage.log_truncation import CutFacts
+from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.producers.producer_state import ProducerStates
 
 log = get_logger("replication")
@@ -93,7 +93,7 @@ class ReplicaFetcher:
     ) -> None:
         self._network = network
         self._peer = peer
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self._incarnation = incarnation
         self._request_flush = commits.request_flush
         self._now_wall_ms = clock.wall_ms
@@ -325,7 +325,7 @@ class ReplicaFetcher:
         partition, number = following.partition, following.number
         with self._reporting_errors(following):
             target = _common_end(partition, *diverged_at)
-            known = await partition.log.facts_for_truncation(target)
+            known = await partition.log.plan_truncation(target)
             if self._by_number.get(number) is following:
                 await self._truncations.before_truncation(partition, target)
             if self._by_number.get(number) is following:
@@ -376,7 +376,7 @@ class ReplicaFetcher:
             partition.log.advance_log_start(min(data.log_start_offset, partition.log.log_end_offset))
         partition.follower_saw(data.high_watermark)
 
-    def _truncate(self, partition: Partition, target: int, known: CutFacts | None) -> None:
+    def _truncate(self, partition: Partition, target: int, known: TruncationPlan | None) -> None:
         if target < partition.log.log_end_offset:
             log.info(
                 "truncating a replica to where it agrees with its leader",

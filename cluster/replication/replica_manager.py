@@ -11,7 +11,7 @@ from ottla.callbacks import Callbacks
 from ottla.clock import Clock
 from ottla.cluster.counters import IsrChanges
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
@@ -81,8 +81,8 @@ class ReplicaManager:
         self._proposals = IsrProposals(controller)
         self._damaged = DamagedReplicas(self._proposals)
         self.consider_join = self._proposals.consider_join
-        self._lines = RepeatedLines(log)
-        self._disk_lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log)
+        self._disk_lines = RateLimitedLogger(log, LASTING_S)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
         self._by_log: dict[PartitionLog, Partition] = {}

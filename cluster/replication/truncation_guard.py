@@ -6,7 +6,7 @@ After an ordinary failover the new leader has all acknowledged records, so follo
 
 import logging
 
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
 from ottla.node_log import get_logger
 from ottla.storage.stray_logs import StrayLogs
@@ -21,7 +21,7 @@ class TruncationGuard:
         """reserve_bytes: the disk space that a copy must leave free."""
         self._stray_logs = stray_logs
         self._reserve_bytes = reserve_bytes
-        self._lines = RepeatedLines(log)
+        self._lines = RateLimitedLogger(log)
 
     async def before_truncation(self, partition: Partition, offset: int) -> None:
         """Return once the records from `offset` on may be truncated.

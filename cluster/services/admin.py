@@ -117,7 +117,7 @@ class AdminService:
     async def catch_up(self) -> bool:
         """Wait for all metadata that the controller had committed before the call. Returns False if that failed."""
         try:
-            await self._controller.ask(ReadIndex(), READ_INDEX_S)
+            await self._controller.call(ReadIndex(), READ_INDEX_S)
         except OttlaError:
             return False
         return True
@@ -130,7 +130,7 @@ class AdminService:
         if not (self._authorizer.enabled and self.advertised_metadata.stale):
             return
         acls = self.image.acls
-        await self._controller.ask(ReadIndex(), timeout_s)
+        await self._controller.call(ReadIndex(), timeout_s)
         if self.image.acls is not acls:
             raise ControllerUnavailableError(
                 f"the ACLs have changed while node {self._node_id} had no contact with the controller: try again"
@@ -181,7 +181,7 @@ class AdminService:
 
     async def _ask(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
         try:
-            reply = await self._controller.ask(request, timeout_s)
+            reply = await self._controller.call(request, timeout_s)
         except (ControllerUnavailableError, asyncio.CancelledError):
             # Otherwise a client could hide a change by cancelling its call.
             self.on_change.run(caller, request, None)
@@ -286,7 +286,7 @@ class ProducerIdManager:
     async def next(self, time_left_s: float | None) -> int:
         """Return a producer id that is unique forever. Raises ControllerUnavailableError."""
         while self._next >= self._end:
-            reply = await self._controller.ask(
+            reply = await self._controller.call(
                 AllocateProducerIds(node_id=self._incarnation.node_id, broker_epoch=self._incarnation.broker_epoch),
                 _max_wait_s(time_left_s),
             )

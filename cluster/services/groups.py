@@ -107,15 +107,15 @@ class GroupService:
 
     async def join(self, caller: Caller, request: JoinGroupRequest, client: MemberClient) -> JoinGroupResponse:
         """Add a member. This waits until the group has its next generation."""
-        return await self._shard(caller, "JoinGroup", request.group_id).ask(Join(request, client))
+        return await self._shard(caller, "JoinGroup", request.group_id).call(Join(request, client))
 
     async def sync(self, caller: Caller, request: SyncGroupRequest) -> SyncGroupResponse:
         """Return the member's assignment. This waits until the group leader has assigned partitions."""
-        return await self._shard(caller, "SyncGroup", request.group_id).ask(Sync(request))
+        return await self._shard(caller, "SyncGroup", request.group_id).call(Sync(request))
 
     async def heartbeat(self, caller: Caller, request: HeartbeatRequest) -> HeartbeatResponse:
         """Renew a member's session without waiting."""
-        return await self._shard(caller, "Heartbeat", request.group_id).ask(Heartbeat(request))
+        return await self._shard(caller, "Heartbeat", request.group_id).call(Heartbeat(request))
 
     async def leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
         """Remove members, thousands of them in several steps."""
@@ -131,7 +131,7 @@ class GroupService:
         return LeaveGroupResponse(members=tuple(left))
 
     async def _leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
-        return await self._shard(caller, "LeaveGroup", request.group_id).ask(Leave(request))
+        return await self._shard(caller, "LeaveGroup", request.group_id).call(Leave(request))
 
     async def consumer_heartbeat(
         self, caller: Caller, request: ConsumerGroupHeartbeatRequest, client: MemberClient
@@ -139,7 +139,7 @@ class GroupService:
         """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
         self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
         viewer = _MemberRights(self._authorizer, caller, self._authorizer.revision)
-        answer = await self._coordinators.shard(request.group_id).ask(ConsumerHeartbeat(request, client, viewer))
+        answer = await self._coordinators.shard(request.group_id).call(ConsumerHeartbeat(request, client, viewer))
         self._coordinators.heartbeat_answered(request.group_id, request.member_id)
         return answer
 
@@ -248,7 +248,7 @@ class GroupService:
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 with audited:
-                    await shard.ask(Commit(request, wanted))
+                    await shard.call(Commit(request, wanted))
         except TimeoutError:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
@@ -321,7 +321,7 @@ class GroupService:
         self._authorize(caller, "DeleteGroups", group_id)
         shard = self._coordinators.shard(group_id)
         with self.audit.changing(AuditKind.GROUP_DELETED, caller, group_id):
-            await shard.ask(Delete(group_id))
+            await shard.call(Delete(group_id))
 
     async def delete_offsets(
         self, caller: Caller, group_id: str, partitions: Sequence[OffsetPartition]
@@ -349,7 +349,7 @@ class GroupService:
             part = wanted[first : first + A_PART]
             names = ", ".join(f"{topic}-{partition}" for topic, partition in part)
             with self.audit.changing(AuditKind.OFFSETS_DELETED, caller, group_id, names):
-                await shard.ask(DeletePositions(group_id, part))
+                await shard.call(DeletePositions(group_id, part))
         return outcome
 
 

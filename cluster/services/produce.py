@@ -33,7 +33,7 @@ from ottla.storage.producers.errors import OutOfOrderSequenceError
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
-AT_ONCE_PARTITIONS = 10
+MAX_PARTITIONS_PER_STEP = 10
 """Partitions validated without yielding to the event loop. Some topics require a check of every record."""
 PENDING_LOGS_WAIT_S = 2.0
 """The longest time that one request waits for the logs of new partitions."""
@@ -110,7 +110,7 @@ class ProduceService:
         """Whether the request needs `append_records_in_steps`: for many partitions, for batches that take long to
         validate, or for a new partition whose log does not exist yet.
         """
-        return len(requests) > AT_ONCE_PARTITIONS or any(
+        return len(requests) > MAX_PARTITIONS_PER_STEP or any(
             self._find_pending(caller, "Produce", each.topic, each.partition) is not None
             or (may_take_long(each.batches) and self._slow_validation(caller, each) is not None)
             for each in requests

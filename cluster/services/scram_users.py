@@ -30,7 +30,7 @@ class UnknownScramMechanismError(OttlaError):
     code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
 
 
-class WantedCredential(NamedTuple):
+class RequestedCredential(NamedTuple):
     """A change as a client sends it. Without a salted password it deletes the credential."""
 
     user: str
@@ -40,7 +40,7 @@ class WantedCredential(NamedTuple):
     salted_password: bytes | None = None
 
     def __repr__(self) -> str:
-        return f"WantedCredential(user={self.user!r}, mechanism={self.mechanism})"
+        return f"RequestedCredential(user={self.user!r}, mechanism={self.mechanism})"
 
 
 class DescribedUser(NamedTuple):
@@ -74,7 +74,7 @@ class ScramUserService:
         return await map_in_pieces(times or await sort_in_pieces(known), described)
 
     async def alter_users(
-        self, caller: Caller, wanted: Sequence[WantedCredential], time_left_s: float | None
+        self, caller: Caller, wanted: Sequence[RequestedCredential], time_left_s: float | None
     ) -> dict[str, Refusal | None]:
         """Change credentials, and return the refusal or None for each user. Raises the errors of the controller."""
         if len(wanted) > CHANGES_PER_REQUEST:
@@ -106,7 +106,7 @@ class ScramUserService:
             )
 
 
-def _change(wanted: WantedCredential) -> ScramChange:
+def _change(wanted: RequestedCredential) -> ScramChange:
     """Derive the keys here, so that the salted password does not travel to the controller."""
     if len(wanted.user) > USER_NAME_MAX or len(wanted.salt) > SALT_BYTES_MAX:
         raise UnacceptableCredentialError(

@@ -31,10 +31,10 @@ class StartupTopicCreation:
         self._voters = frozenset(voters)
         self._metadata = metadata
 
-    async def ask(self, request: ControllerRequest, timeout_s: float) -> Reply:
+    async def call(self, request: ControllerRequest, timeout_s: float) -> Reply:
         """Return the controller's reply. Raises its error if it refuses the whole request."""
         if not isinstance(request, CreateTopics):
-            return await self._controller.ask(request, timeout_s)
+            return await self._controller.call(request, timeout_s)
         found: dict[int, CreatedTopic] = {}
         early = list(range(len(request.topics)))
 
@@ -57,7 +57,7 @@ class StartupTopicCreation:
         return TopicsCreated(topics=tuple(found[number] for number in range(len(request.topics))))
 
     async def _create(self, request: CreateTopics, timeout_s: float) -> TopicsCreated:
-        reply = await self._controller.ask(request, timeout_s)
+        reply = await self._controller.call(request, timeout_s)
         assert isinstance(reply, TopicsCreated), reply
         return reply
 

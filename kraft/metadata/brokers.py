@@ -15,7 +15,7 @@ from ottla.kraft.metadata.errors import (
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
-from ottla.kraft.metadata.partition_change import WantedReplicas
+from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
 from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced
 from ottla.kraft.metadata.requests import (
@@ -29,7 +29,7 @@ from ottla.kraft.metadata.requests import (
 # The maximum number of topics that a refusal names.
 NAMED = 3
 # The maximum number of partitions that one log entry changes when a broker is fenced or unfenced.
-AT_ONCE = 500
+MAX_PARTITIONS_PER_STEP = 500
 
 
 def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
@@ -118,14 +118,14 @@ def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerR
     other_disk = NIL_ID not in (old.directory_id, request.directory_id) and (old.directory_id != request.directory_id)
     if other_disk:
         draft.change_all(
-            lambda partition: partition.waits and node_id in partition.replicas, WantedReplicas(emptied=this_broker)
+            lambda partition: partition.waits and node_id in partition.replicas, RequestedReplicas(emptied=this_broker)
         )
     elif is_older_copy(old, request):
-        draft.change_all(lambda partition: node_id in partition.elr, WantedReplicas(lost=this_broker))
+        draft.change_all(lambda partition: node_id in partition.elr, RequestedReplicas(lost=this_broker))
     elif not request.clean_shutdown:
         for topic_id, number, partition in draft.partitions():
             if node_id in partition.elr and not _fsyncs(draft, topic_id):
-                draft.change(topic_id, number, partition, WantedReplicas(lost=this_broker))
+                draft.change(topic_id, number, partition, RequestedReplicas(lost=this_broker))
 
 
 def is_older_copy(old: BrokerRegistration, request: RegisterBrokerRequest) -> bool:
@@ -202,14 +202,14 @@ def settle_some(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] 
         affected = [each for each in draft.partitions() if not each[2].isr and node_id in each[2].replicas]
     else:
         affected = [each for each in draft.partitions() if each[2].leader == node_id]
-        if len(affected) <= AT_ONCE:
+        if len(affected) <= MAX_PARTITIONS_PER_STEP:
             affected += [each for each in draft.partitions() if node_id in each[2].isr and each[2].leader != node_id]
         else:
             first = [each for each in affected if each[:2] in in_use]
             affected = first or affected
     moved = 0
     for topic_id, number, partition in affected:
-        if moved == AT_ONCE:
+        if moved == MAX_PARTITIONS_PER_STEP:
             return LeadersRebalanced(moved=moved, more=True)
         moved += draft.change(topic_id, number, partition) is not None
     return LeadersRebalanced(moved=moved, more=bool(first))
@@ -270,7 +270,7 @@ def unregister(draft: Draft, request: UnregisterBrokerRequest, voters: Collectio
     draft.emit(UnregisterBroker(node_id=node_id, broker_epoch=broker.broker_epoch))
     draft.change_all(
         lambda partition: node_id in partition.isr or node_id in partition.elr,
-        WantedReplicas(lost=frozenset([node_id])),
+        RequestedReplicas(lost=frozenset([node_id])),
     )
     return draft.result(Done())
 

@@ -18,7 +18,7 @@ from ottla.kraft.metadata.errors import (
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage, PartitionRegistration
-from ottla.kraft.metadata.partition_change import NOTHING_WANTED, Facts, WantedReplicas, partition_change
+from ottla.kraft.metadata.partition_change import NOTHING_WANTED, Facts, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import (
     CLUSTER,
     BrokerChange,
@@ -97,7 +97,7 @@ class Draft:
         return found
 
     def change(
-        self, topic_id: UUID, number: int, partition: PartitionRegistration, wanted: WantedReplicas = NOTHING_WANTED
+        self, topic_id: UUID, number: int, partition: PartitionRegistration, wanted: RequestedReplicas = NOTHING_WANTED
     ) -> PartitionChange | None:
         """Change a partition to the wanted state, as far as it is allowed now. Returns None if there was nothing to
         change.
@@ -108,7 +108,7 @@ class Draft:
         return record
 
     def change_all(
-        self, affected: Callable[[PartitionRegistration], bool], wanted: WantedReplicas = NOTHING_WANTED
+        self, affected: Callable[[PartitionRegistration], bool], wanted: RequestedReplicas = NOTHING_WANTED
     ) -> None:
         """Change every affected partition of the cluster to the wanted state, as far as it is allowed now."""
         for topic_id, number, partition in self.partitions():

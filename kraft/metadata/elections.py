@@ -11,13 +11,13 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
-from ottla.kraft.metadata.partition_change import WantedReplicas
+from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected, LeadersRebalanced
 from ottla.kraft.metadata.requests import ElectLeaders, MoveLeadersOff, RebalanceLeaders
 
-PREFERRED = WantedReplicas(election=Election.PREFERRED)
-UNCLEAN = WantedReplicas(election=Election.UNCLEAN)
+PREFERRED = RequestedReplicas(election=Election.PREFERRED)
+UNCLEAN = RequestedReplicas(election=Election.UNCLEAN)
 
 
 def elect_leaders(draft: Draft, request: ElectLeaders) -> ControllerResult:
@@ -89,7 +89,7 @@ def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResu
 
 def spare_brokers(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
     """Move leaderships from the given brokers to other in-sync replicas. Where there is none, the leader stays."""
-    wanted = WantedReplicas(spared=frozenset(request.brokers))
+    wanted = RequestedReplicas(spared=frozenset(request.brokers))
     moved = 0
     for topic_id, number, partition in draft.partitions():
         if partition.leader in wanted.spared:

@@ -9,7 +9,7 @@ from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 SIZE_KEY = "max.message.bytes"
-_USUAL_SIZE = TOPIC_KEYS[SIZE_KEY].default_text
+_DEFAULT_SIZE = TOPIC_KEYS[SIZE_KEY].default_text
 _UNCHANGED_BATCHES = {
     "compression.type": "producer",
     "message.timestamp.type": "CreateTime",
@@ -17,9 +17,9 @@ _UNCHANGED_BATCHES = {
     "message.timestamp.before.max.ms": str(INT64_MAX),
 }
 REQUIRED_SETTINGS: Mapping[str, Mapping[str, str]] = {
-    OFFSETS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _USUAL_SIZE},
+    OFFSETS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
     DELAYS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: str(MAX_MESSAGE_BYTES)},
-    AUDIT_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "delete", SIZE_KEY: _USUAL_SIZE},
+    AUDIT_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "delete", SIZE_KEY: _DEFAULT_SIZE},
 }
 """The values by topic. They override the topic's own values and the brokers' defaults. The size is a minimum."""
 

@@ -27,7 +27,7 @@ from ottla.kraft.metadata.errors import (
     UnknownTopicIdError,
 )
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.partition_change import WantedReplicas, partition_change
+from ottla.kraft.metadata.partition_change import RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import NO_LEADER, PartitionChange
 from ottla.kraft.metadata.replies import AlteredPartition, PartitionsAltered
 from ottla.kraft.metadata.requests import AlterPartition, IsrMember, IsrProposal
@@ -56,7 +56,7 @@ def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition
         return _replace_leader(draft, leader, partition, proposal)
     _check_members(draft, leader, partition, proposal)
     isr = tuple(member.node_id for member in proposal.isr)
-    if draft.change(proposal.topic_id, proposal.partition, partition, WantedReplicas(isr=isr)) is None:
+    if draft.change(proposal.topic_id, proposal.partition, partition, RequestedReplicas(isr=isr)) is None:
         draft.emit(_only_epoch(partition, proposal))
     now = _known_partition(draft, proposal)
     refusal = None
@@ -76,7 +76,7 @@ def _replace_leader(
         proposal.partition,
         partition,
         draft.facts(proposal.topic_id),
-        WantedReplicas(lost=frozenset([leader])),
+        RequestedReplicas(lost=frozenset([leader])),
     )
     if record is None or record.leader is None or record.leader == NO_LEADER:
         raise IneligibleReplicaError(

@@ -36,7 +36,7 @@ class Facts(Struct, frozen=True):
     unclean_allowed: bool = False
 
 
-class WantedReplicas(Struct, frozen=True, kw_only=True):
+class RequestedReplicas(Struct, frozen=True, kw_only=True):
     """The wanted change; None keeps a field as it is.
 
     lost: replicas whose disk lost some acknowledged records. emptied: replicas that lost all of them. spared:
@@ -60,7 +60,7 @@ class WantedReplicas(Struct, frozen=True, kw_only=True):
         return self.lost | self.emptied
 
 
-NOTHING_WANTED = WantedReplicas()
+NOTHING_WANTED = RequestedReplicas()
 
 
 def effective_min_isr(min_insync_replicas: int, replicas: int) -> int:
@@ -69,7 +69,7 @@ def effective_min_isr(min_insync_replicas: int, replicas: int) -> int:
 
 
 def partition_change(
-    topic_id: UUID, number: int, old: PartitionRegistration, facts: Facts, wanted: WantedReplicas = NOTHING_WANTED
+    topic_id: UUID, number: int, old: PartitionRegistration, facts: Facts, wanted: RequestedReplicas = NOTHING_WANTED
 ) -> PartitionChange | None:
     """Return the record that changes a partition from `old` to the wanted state, as far as allowed; None if nothing
     changes.
@@ -115,7 +115,7 @@ def partition_change(
 
 
 def _eligible_isr(
-    members: tuple[int, ...], replicas: tuple[int, ...], facts: Facts, wanted: WantedReplicas
+    members: tuple[int, ...], replicas: tuple[int, ...], facts: Facts, wanted: RequestedReplicas
 ) -> tuple[int, ...]:
     """Return the wanted ISR without ineligible brokers, in the order of the assignment."""
     return tuple(

@@ -18,7 +18,7 @@ from ottla.kraft.metadata.errors import (
     Refusal,
 )
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
-from ottla.kraft.metadata.partition_change import WantedReplicas
+from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.replies import AlteredReassignment, ReassignmentsAltered
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, Reassignment
 
@@ -74,7 +74,7 @@ def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegist
         topic_id,
         wanted.partition,
         partition,
-        WantedReplicas(
+        RequestedReplicas(
             replicas=target + leaving,
             adding=tuple(replica for replica in target if replica not in original),
             removing=leaving,
@@ -93,4 +93,4 @@ def _cancel(draft: Draft, topic_id: UUID, partition: PartitionRegistration, want
             f"{named}: cancelling would leave the replicas {list(replicas)}, none of which has all acknowledged "
             "records; wait until one is in sync or let the reassignment complete"
         )
-    draft.change(topic_id, wanted.partition, partition, WantedReplicas(replicas=replicas, adding=(), removing=()))
+    draft.change(topic_id, wanted.partition, partition, RequestedReplicas(replicas=replicas, adding=(), removing=()))

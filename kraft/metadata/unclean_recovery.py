@@ -13,7 +13,7 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, topic_value
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
-from ottla.kraft.metadata.partition_change import WantedReplicas
+from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected
 from ottla.kraft.metadata.requests import LogEnd, RecoverPartitions
@@ -71,7 +71,7 @@ def recover_partitions(draft: Draft, request: RecoverPartitions) -> ControllerRe
             continue
         if logs and logs.keys() <= current:
             leader = _most_complete(partition, logs)
-            wanted = WantedReplicas(election=Election.UNCLEAN, most_complete=leader)
+            wanted = RequestedReplicas(election=Election.UNCLEAN, most_complete=leader)
             draft.change(topic_id, number, partition, wanted)
             if partition.reassigning:
                 # The new leader may be the last step that the reassignment waited for.

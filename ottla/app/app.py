@@ -249,7 +249,7 @@ class App:
         reply_type: like the annotation of a handler's parameter. Raises NoReplyError after `timeout`.
         """
         decoder = Decoder(reply_type, self._schemas)
-        return await self._running().questions.ask(topic, value, key, decoder, seconds(timeout, "request(timeout)"))
+        return await self._running().questions.call(topic, value, key, decoder, seconds(timeout, "request(timeout)"))
 
     def run(self) -> None:
         """Serve until SIGTERM or Ctrl-C, then let running handlers finish.

@@ -33,7 +33,7 @@ from ottla.retries.partition_worker import PartitionWorker
 
 log = logging.getLogger("ottla")
 
-RECORDS_AT_ONCE = 1000
+MAX_RECORDS_PER_STEP = 1000
 ACKNOWLEDGE_S = 10.0
 """How long a partition that moves waits for acknowledgments of records whose handlers have returned."""
 
@@ -277,7 +277,7 @@ class PartitionWorkers:
             if not room and where not in self.paused:
                 self.paused.add(where)
                 self._member.pause(where)
-            elif where in self.paused and room > RECORDS_AT_ONCE // 2:
+            elif where in self.paused and room > MAX_RECORDS_PER_STEP // 2:
                 self.paused.discard(where)
                 self._member.resume(where)
         return False

@@ -31,7 +31,7 @@ class RequestReply:
         self._next = 0
         self._reading: asyncio.Task[None] | None = None
 
-    async def ask(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
+    async def call(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
         """Send a request and return the decoded reply. Raises NoReplyError, or PayloadError for an invalid reply."""
         async with self._beginning:
             if self._reading is None or self._reading.done():

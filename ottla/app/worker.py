@@ -8,7 +8,7 @@ from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.missing_topics import report_missing_topics
 from ottla.app.monitoring.long_calls import LongCalls
 from ottla.app.monitoring.metrics import PartitionLag
-from ottla.app.partition_workers import RECORDS_AT_ONCE, Drain, PartitionWorkers
+from ottla.app.partition_workers import MAX_RECORDS_PER_STEP, Drain, PartitionWorkers
 from ottla.app.ports import ClusterPort, ConsumerPort
 from ottla.app.record_memory import BufferMemory
 from ottla.app.route import Middleware
@@ -168,7 +168,7 @@ class GroupWorker:
 
     async def _feed_some(self) -> None:
         full = self.partitions.are_full()
-        most = min(RECORDS_AT_ONCE, self._memory.records(self._largest))
+        most = min(MAX_RECORDS_PER_STEP, self._memory.records(self._largest))
         # A paused partition must be resumed soon after it has room again.
         timeout_s = 2 * FULL_S if self.partitions.paused else POLL_S
         found = await self._member.poll_partitions(0 if full else timeout_s, 0 if full else most)

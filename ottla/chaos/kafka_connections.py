@@ -38,7 +38,7 @@ class KafkaConnectionPool:
         """Open a connection that belongs to the caller. Raises OSError."""
         return await self._connect(self.addresses[node])
 
-    async def ask(self, node: int, request: Request, response: type[R], version: int, timeout_s: float = 1.0) -> R:
+    async def call(self, node: int, request: Request, response: type[R], version: int, timeout_s: float = 1.0) -> R:
         """Send a request once, and return its response. Raises NoBrokerError."""
         idle, connection = self._idle[node], None
         while idle and idle[-1].is_closed:
@@ -46,7 +46,7 @@ class KafkaConnectionPool:
         try:
             async with asyncio.timeout(timeout_s):
                 connection = idle.pop() if idle else await self.open_connection(node)
-                found = await connection.ask(request, response, version)
+                found = await connection.call(request, response, version)
             idle.append(connection)
             connection = None
         except (OSError, EOFError, WireError) as error:

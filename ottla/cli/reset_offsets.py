@@ -68,7 +68,7 @@ def reset_offsets(
     found = common.ask(
         moves(
             bootstrap,
-            WantedReset.of(
+            RequestedReset.of(
                 group=group,
                 topic=topic,
                 all_topics=all_topics,
@@ -90,7 +90,7 @@ def reset_offsets(
         echo("no offset was changed: add --execute to apply the plan", err=True)
 
 
-class WantedReset(NamedTuple):
+class RequestedReset(NamedTuple):
     """The requested reset. groups None: all groups. time_ms -1: not by time. file: the content of a CSV file."""
 
     groups: list[str] | None
@@ -102,7 +102,7 @@ class WantedReset(NamedTuple):
     execute: bool
 
     @classmethod
-    def of(cls, **asked: Any) -> "WantedReset":
+    def of(cls, **asked: Any) -> "RequestedReset":
         """Create it from the command's options. Exits with usage help for invalid ones."""
         from ottla.client.offset_reset import Scenario
 
@@ -148,7 +148,7 @@ def _time_ms(to_datetime: str, by_duration: str) -> int:
         raise typer.BadParameter(str(error), param_hint=hint) from None
 
 
-async def moves(bootstrap: str, asked: WantedReset) -> list[Any]:
+async def moves(bootstrap: str, asked: RequestedReset) -> list[Any]:
     """Return the plan, and carry it out if requested. Raises ClientError for groups with members."""
     from ottla.client.admin import Admin
     from ottla.client.maintenance.group_reset import ResetTarget, plan_reset, require_inactive

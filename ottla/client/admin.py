@@ -181,7 +181,7 @@ class Admin(GroupAdmin):
         request = pb.DeleteRecordsRequest(
             partitions=[pb.RecordsToDelete(topic=topic, partition=partition, before_offset=before_offset)]
         )
-        reply = await self._view.ask(
+        reply = await self._view.call(
             lambda stub, timeout: stub.DeleteRecords(request, timeout=timeout),
             timeout_s=TIMEOUT_S,
             node_id=leader.node_id,
@@ -364,7 +364,7 @@ class Admin(GroupAdmin):
     ) -> Reply:
         self._view.check_cluster()
         try:
-            return await self._view.ask(attempt, timeout_s=timeout_s, node_id=node_id)
+            return await self._view.call(attempt, timeout_s=timeout_s, node_id=node_id)
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
 

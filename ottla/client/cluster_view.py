@@ -27,7 +27,7 @@ from ottla.errors import ErrorCode
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc, messaging_pb2_grpc
 
-TOPICS_AT_ONCE = 5000
+MAX_TOPICS_PER_REQUEST = 5000
 """Half of a node's limit for one request."""
 ATTEMPT_TIMEOUT_S = 1.0
 RETRY_PAUSE_S = 0.03
@@ -164,16 +164,16 @@ class ClusterView:
         self._refreshing = done
         try:
             wanted = sorted({*self.topics, *topics}) or [""]
-            for first in range(0, len(wanted), TOPICS_AT_ONCE):
-                self._apply_metadata(await self._metadata_of(wanted[first : first + TOPICS_AT_ONCE]))
+            for first in range(0, len(wanted), MAX_TOPICS_PER_REQUEST):
+                self._apply_metadata(await self._metadata_of(wanted[first : first + MAX_TOPICS_PER_REQUEST]))
         finally:
             done.set_result(None)
 
     async def _metadata_of(self, topics: Sequence[str]) -> pb.GetMetadataResponse:
         request = pb.GetMetadataRequest(topics=topics)
-        return await self.ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
+        return await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
 
-    async def ask(
+    async def call(
         self,
         attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]],
         *,
@@ -233,7 +233,7 @@ class ClusterView:
     async def topic_names(self) -> list[str]:
         """Return all topic names except internal ones. Raises NoBrokerError."""
         request = pb.GetMetadataRequest()
-        reply = await self.ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
+        reply = await self.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout))
         return sorted(each.name for each in reply.topics if not each.internal)
 
     async def _first_answer(

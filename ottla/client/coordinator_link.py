@@ -57,7 +57,7 @@ class CoordinatorLink:
         """The coordinator's address, if it is known."""
         return self._address
 
-    async def ask(
+    async def call(
         self,
         attempt: Attempt[Reply],
         refusal: Callable[[Reply], BrokerError | None],

@@ -57,7 +57,7 @@ class GroupAdmin:
         deadline_s = loop.time() + ABSENT_S
         while True:
             await self._view.refresh([])
-            cluster = await self._view.ask(
+            cluster = await self._view.call(
                 lambda stub, timeout: stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), timeout=timeout)
             )
             found: dict[str, pb.ListedGroup] = {}
@@ -98,7 +98,7 @@ class GroupAdmin:
     async def describe_group(self, group_id: str) -> pb.DescribedGroup:
         """Return state, assignor and members. Raises BrokerError GROUP_ID_NOT_FOUND."""
         request = pb.DescribeGroupsRequest(group_ids=[group_id])
-        reply = await self._link(group_id).ask(
+        reply = await self._link(group_id).call(
             lambda stub, timeout: stub.DescribeGroups(request, timeout=timeout),
             lambda answer: refused(answer.groups[0]),
             max_wait_s=MAX_WAIT_S,
@@ -108,7 +108,7 @@ class GroupAdmin:
     async def delete_group(self, group_id: str) -> None:
         """Delete a group without members, with its offsets."""
         request = pb.DeleteGroupsRequest(group_ids=[group_id])
-        await self._link(group_id).ask(
+        await self._link(group_id).call(
             lambda stub, timeout: stub.DeleteGroups(request, timeout=timeout),
             lambda answer: refused(answer.groups[0]),
             max_wait_s=MAX_WAIT_S,
@@ -141,7 +141,7 @@ class GroupAdmin:
             group_id=group_id,
             partitions=[common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions],
         )
-        reply = await self._link(group_id).ask(
+        reply = await self._link(group_id).call(
             lambda stub, timeout: stub.DeleteOffsets(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
         return {TopicPartition(each.topic, each.partition): refused(each) for each in reply.offsets}
@@ -149,7 +149,7 @@ class GroupAdmin:
     async def remove_members(self, group_id: str, members: Sequence[pb.LeavingMember]) -> None:
         """Remove members, static ones by their instance id. Raises BrokerError for the first failure."""
         request = pb.LeaveGroupRequest(group_id=group_id, members=members)
-        reply = await self._link(group_id).ask(
+        reply = await self._link(group_id).call(
             lambda stub, timeout: stub.LeaveGroup(request, timeout=timeout), refused, max_wait_s=MAX_WAIT_S
         )
         for each in reply.members:

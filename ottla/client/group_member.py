@@ -100,7 +100,7 @@ class GroupMembership:
             if not request.member_id:
                 return
             try:
-                answer = await self._link.ask(
+                answer = await self._link.call(
                     lambda stub, timeout: stub.ConsumerGroupHeartbeat(request, timeout=timeout),
                     refused,
                     timeout_s=ATTEMPT_S,
@@ -173,7 +173,7 @@ class GroupMembership:
         try:
             async with asyncio.timeout(LEAVE_MAX_WAIT_S), self._one_call:
                 # Wait for a heartbeat that is in flight: it must not arrive after the request to leave.
-                await self._link.ask(
+                await self._link.call(
                     lambda stub, timeout: stub.ConsumerGroupHeartbeat(request, timeout=timeout),
                     refused,
                     max_wait_s=LEAVE_MAX_WAIT_S,

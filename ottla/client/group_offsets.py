@@ -67,7 +67,7 @@ class GroupOffsets:
         async with self._one:
             if self._done > number:
                 return False
-            await self._link.ask(
+            await self._link.call(
                 lambda stub, timeout: stub.CommitOffsets(request, timeout=timeout),
                 _first_refusal,
                 timeout_s=COMMIT_ATTEMPT_S,
@@ -89,7 +89,7 @@ class GroupOffsets:
                 common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions or ()
             ],
         )
-        reply = await self._link.ask(
+        reply = await self._link.call(
             lambda stub, timeout: stub.FetchOffsets(request, timeout=timeout), refused, max_wait_s=max_wait_s
         )
         return {

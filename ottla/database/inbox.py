@@ -15,7 +15,7 @@ from ottla.durations import Duration, milliseconds
 
 PURGE_EVERY = 100
 """Old rows are deleted once per this many messages."""
-PURGED_AT_ONCE = 200
+MAX_ROWS_PER_PURGE = 200
 """The maximum number of rows that one purge deletes. It exceeds the rows added between two purges, so that purging
 keeps up.
 """
@@ -72,7 +72,7 @@ class Inbox:
             select(*key)
             .where(inbox.c.group_id == self._group, inbox.c.seen_at < before)
             .order_by(inbox.c.seen_at)
-            .limit(PURGED_AT_ONCE)
+            .limit(MAX_ROWS_PER_PURGE)
             .with_for_update(skip_locked=True)
         )
         connection.execute(delete(inbox).where(tuple_(*key).in_(old)))

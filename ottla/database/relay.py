@@ -9,7 +9,7 @@ from ottla.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
 from ottla.database.outage import AWAY, repeat_until_cancelled
-from ottla.database.shipment import ClosedTopics, Shipment
+from ottla.database.outbox_batch import ClosedTopics, OutboxBatch
 from ottla.database.waiting import is_empty, next_rows, settle
 
 BATCH_SIZE = 1024 * 1024
@@ -114,7 +114,7 @@ class Relay:
         rows = await self._database.run(next_rows, closed.names())
         if not rows:
             return False
-        shipment = Shipment(producer, closed)
+        shipment = OutboxBatch(producer, closed)
         await shipment.send(rows)
         await self._database.run(settle, shipment.sent, shipment.refused)
         if shipment.trouble is not None:

@@ -18,10 +18,10 @@ from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
 from ottla.lab.loop import SimLoop
-from ottla.lab.mortal_disk import MortalDisk
 from ottla.lab.network import SimNetwork, SimPeerNetwork
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import NODE
+from ottla.lab.process_disk import ProcessDisk
 from ottla.lab.sim_kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
 from ottla.lab.sim_services import SimCall, SimServices
 from ottla.storage.disk import Disk
@@ -51,7 +51,7 @@ class SimNode:
         self.kafka = Endpoint(KAFKA, f"node{node_id}", KAFKA_PORT)
         self.voters = tuple(range(1, world.size + 1))
         self._world = world
-        self._life: MortalDisk | None = None
+        self._life: ProcessDisk | None = None
         self._network: SimPeerNetwork | None = None
         self._services: SimServices | None = None
         self._listener: SimKafkaListener | None = None
@@ -92,7 +92,7 @@ class SimNode:
     async def _live(self) -> None:
         NODE.set(self.node_id)
         world, config = self._world, self._world.config(self)
-        life = self._life = MortalDisk(self.disk)
+        life = self._life = ProcessDisk(self.disk)
         address = self.address
         network = self._network = SimPeerNetwork(
             world.network, self.node_id, address, lambda: self.broker.lineage if self.broker is not None else ""

@@ -32,7 +32,7 @@ from ottla.retries.retry_log import RetryLog
 
 CLEAN_MIN = 10_000
 """The number of obsolete records in a retry log that makes cleaning it worthwhile."""
-CONFIRMED_AT_ONCE = 500
+MAX_UNCONFIRMED_WRITES = 500
 REFUSED_PAUSE_S = 60.0
 """How often writes that the cluster has refused are tried again."""
 
@@ -142,8 +142,8 @@ class ActionWriter:
             self._writes = True
             await self._write_some(refused)
             while acts := self._engine.take():
-                for start in range(0, len(acts), CONFIRMED_AT_ONCE):
-                    await self._write_some(acts[start : start + CONFIRMED_AT_ONCE])
+                for start in range(0, len(acts), MAX_UNCONFIRMED_WRITES):
+                    await self._write_some(acts[start : start + MAX_UNCONFIRMED_WRITES])
             if self._retry_log.length - 2 * self._engine.waiting > CLEAN_MIN:
                 await self._clean()
             # Records that were written after another member's claim do not count.

@@ -19,7 +19,7 @@ BEGINS_MS = 1_767_225_600_000
 """The first of January 2026, so that all runs have the same times."""
 
 
-class StillClock:
+class ManualClock:
     """A simulated clock, which advances only in `go_on`."""
 
     def __init__(self) -> None:
@@ -135,7 +135,7 @@ class MemoryCluster:
     """Implements both the cluster and the logs of an app. Topics are created on first use."""
 
     def __init__(self) -> None:
-        self.clock = StillClock()
+        self.clock = ManualClock()
         self.topics: defaultdict[str, list[MemoryPartition]] = defaultdict(lambda: [MemoryPartition()])
         self.committed: dict[str, dict[TopicPartition, OffsetAndMetadata]] = defaultdict(dict)
         self.ids: defaultdict[str, str] = defaultdict(lambda: str(uuid4()))

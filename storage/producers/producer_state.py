@@ -17,7 +17,7 @@ from ottla.storage.producers.request_ids import FIRST_ID, KeptRequest, RequestTa
 
 WINDOW = 5
 """The number of batches kept per producer: the maximum that a Kafka client may have in flight."""
-DOUBTS_MAX = 1000
+REJECTED_PRODUCERS_MAX = 1000
 PRODUCERS_MAX = 100_000
 """The maximum number of producers per partition; beyond it, those silent for longest (by offset) are removed."""
 SEQUENCE_MAX = 2**31 - 1
@@ -26,7 +26,7 @@ MANY_ROWS = b"\xdd"
 """The first byte of a msgpack array with a four-byte length."""
 
 
-class BatchMark(NamedTuple):
+class BatchMetadata(NamedTuple):
     """One appended batch of a producer: its sequence numbers and offsets."""
 
     first_sequence: int
@@ -40,7 +40,7 @@ class ProducerEntry:
 
     __slots__ = ("epoch", "last_append_ms", "marks")
 
-    def __init__(self, epoch: int, marks: list[BatchMark], last_append_ms: int) -> None:
+    def __init__(self, epoch: int, marks: list[BatchMetadata], last_append_ms: int) -> None:
         self.epoch = epoch
         self.marks = marks
         self.last_append_ms = last_append_ms
@@ -63,12 +63,12 @@ def _is_before(sequence: int, other: int) -> bool:
 class ProducerStates:
     """All producers of one partition."""
 
-    __slots__ = ("_doubts", "_entries", "_requests")
+    __slots__ = ("_entries", "_rejected_producers", "_requests")
 
     def __init__(self) -> None:
         self._entries: dict[int, ProducerEntry] = {}
         # Unknown producers that were refused once: epoch and sequence.
-        self._doubts: dict[int, tuple[int, int]] = {}
+        self._rejected_producers: dict[int, tuple[int, int]] = {}
         self._requests = RequestTable()
 
     def __len__(self) -> int:
@@ -88,7 +88,7 @@ class ProducerStates:
         """Return the state of a producer, or None."""
         return self._entries.get(producer_id)
 
-    def check(self, header: BatchHeader) -> BatchMark | None:
+    def check(self, header: BatchHeader) -> BatchMetadata | None:
         """Validate a producer's batch before the leader appends it: returns None for a new batch, the old mark for a
         duplicate.
 
@@ -121,15 +121,15 @@ class ProducerStates:
         attempt, because clients retry in order. Kafka accepts it at once, and loses the order after such a failover.
         """
         epoch, sequence = header.producer_epoch, header.base_sequence
-        doubted = self._doubts.get(header.producer_id)
-        if doubted == (epoch, sequence):
-            del self._doubts[header.producer_id]
+        rejected = self._rejected_producers.get(header.producer_id)
+        if rejected == (epoch, sequence):
+            del self._rejected_producers[header.producer_id]
             return
         # If several batches are in flight, wait for the first one.
-        if doubted is None or doubted[0] != epoch or _is_before(sequence, doubted[1]):
-            self._doubts[header.producer_id] = epoch, sequence
-            if len(self._doubts) > DOUBTS_MAX:
-                del self._doubts[next(iter(self._doubts))]
+        if rejected is None or rejected[0] != epoch or _is_before(sequence, rejected[1]):
+            self._rejected_producers[header.producer_id] = epoch, sequence
+            if len(self._rejected_producers) > REJECTED_PRODUCERS_MAX:
+                del self._rejected_producers[next(iter(self._rejected_producers))]
         raise UnfamiliarProducerError(
             f"producer {header.producer_id} continues at sequence {header.base_sequence}, but this log has no state "
             "of it: the batch is accepted when it is sent again"
@@ -144,7 +144,7 @@ class ProducerStates:
             self._requests.add(header.producer_id, KeptRequest(base_offset, last_offset, now_ms))
             return
         last = advance_sequence(header.base_sequence, header.last_offset_delta)
-        mark = BatchMark(header.base_sequence, last, base_offset, last_offset)
+        mark = BatchMetadata(header.base_sequence, last, base_offset, last_offset)
         entry = self._entries.get(header.producer_id)
         if entry is None or entry.epoch != header.producer_epoch:
             if entry is None and len(self._entries) >= PRODUCERS_MAX:
@@ -203,7 +203,7 @@ class ProducerStates:
     def fork(self, producer_ids: set[int]) -> "ProducerStates":
         """Return a copy of these producers, on which several batches can be tried."""
         other = ProducerStates()
-        other._doubts = self._doubts
+        other._rejected_producers = self._rejected_producers
         for producer_id in producer_ids:
             entry = self._entries.get(producer_id)
             if entry is not None:
@@ -213,7 +213,7 @@ class ProducerStates:
                 other._requests.add(producer_id, kept)
         return other
 
-    def view(self) -> dict[int, tuple[int, tuple[BatchMark, ...]]]:
+    def view(self) -> dict[int, tuple[int, tuple[BatchMetadata, ...]]]:
         """Return producer id -> (epoch, marks): everything that follows from the log alone, for comparisons."""
         found = {pid: (entry.epoch, tuple(entry.marks)) for pid, entry in self._entries.items()}
         found.update((request, (0, (_mark_of(kept),))) for request, kept in self._requests)
@@ -243,15 +243,15 @@ class ProducerStates:
         return states
 
 
-_Row = tuple[int, int, int, list[BatchMark]]
+_Row = tuple[int, int, int, list[BatchMetadata]]
 _snapshot_decoder = msgspec.msgpack.Decoder(tuple[int, list[_Row]])
 
 
-def _mark_of(kept: KeptRequest) -> BatchMark:
-    return BatchMark(0, kept.last_offset - kept.first_offset, kept.first_offset, kept.last_offset)
+def _mark_of(kept: KeptRequest) -> BatchMetadata:
+    return BatchMetadata(0, kept.last_offset - kept.first_offset, kept.first_offset, kept.last_offset)
 
 
-def _check_request(header: BatchHeader, kept: KeptRequest | None) -> BatchMark | None:
+def _check_request(header: BatchHeader, kept: KeptRequest | None) -> BatchMetadata | None:
     if header.producer_epoch or header.base_sequence:
         raise InvalidRecordError(
             f"producer id {header.producer_id} belongs to a single request, but has epoch {header.producer_epoch} and "
@@ -280,7 +280,7 @@ def _check_new_epoch(header: BatchHeader, entry: ProducerEntry) -> None:
         )
 
 
-def _check_sequence(header: BatchHeader, entry: ProducerEntry) -> BatchMark | None:
+def _check_sequence(header: BatchHeader, entry: ProducerEntry) -> BatchMetadata | None:
     last = advance_sequence(header.base_sequence, header.last_offset_delta)
     for mark in entry.marks:
         if mark.first_sequence == header.base_sequence and mark.last_sequence == last:

@@ -26,7 +26,7 @@ pytestmark = pytest.mark.level("nightly")
 TOPIC = "numbers"
 WAIT_S = 1.0
 """The deadline of each call. Some of these requests wait for something that never happens."""
-AT_ONCE = 16
+MAX_CONCURRENT_REQUESTS = 16
 INT32 = (-(2**31), -2, -1, 0, 1, 70_000, 2**31 - 1)
 EXTREMES: dict[int, tuple[Any, ...]] = {
     FieldDescriptor.TYPE_INT32: INT32,
@@ -160,7 +160,7 @@ async def _status(channel: grpc.aio.Channel, method: MethodDescriptor, request: 
 @pytest.mark.parametrize("method", METHODS, ids=lambda method: method.name)
 def test_no_number_does_harm(cluster: LocalCluster, method: MethodDescriptor) -> None:
     async def run() -> None:
-        turn = asyncio.Semaphore(AT_ONCE)
+        turn = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         ended: dict[str, grpc.StatusCode] = {}
 
         async def ask(what: str, request: Message) -> None:

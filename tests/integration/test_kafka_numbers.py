@@ -27,7 +27,7 @@ pytestmark = pytest.mark.level("nightly")
 TOPIC = "numbers"
 WAIT_S = 1.0
 """How long to wait for a response. Some of these requests wait for something that never happens."""
-AT_ONCE = 16
+MAX_CONCURRENT_REQUESTS = 16
 HEAD = struct.Struct(">ihhihc")
 NAMED_BY = 9
 """A version in which all requests identify topics by name."""
@@ -154,7 +154,7 @@ def test_no_number_and_no_text_does_harm(cluster: LocalCluster, kind: type[Reque
     address = cluster.nodes[0].kafka
 
     async def run() -> None:
-        turn = asyncio.Semaphore(AT_ONCE)
+        turn = asyncio.Semaphore(MAX_CONCURRENT_REQUESTS)
         made = 0
 
         async def ask(request: KafkaMessage) -> None:

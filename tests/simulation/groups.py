@@ -59,7 +59,7 @@ class Groups:
         for each in self.members:
             each.die()
 
-    def ask(self, consumer: Consumer, kind: str, request: Request) -> None:
+    def call(self, consumer: Consumer, kind: str, request: Request) -> None:
         before = self._arrivals.get(consumer.name)
         arrival = self._arrivals[consumer.name] = asyncio.Event()
         self._tasks.create_task(self._exchange(consumer, kind, request, before, arrival))

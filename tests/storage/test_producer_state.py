@@ -14,7 +14,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
 from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
-from ottla.storage.producers.producer_state import SEQUENCE_MAX, BatchMark, ProducerStates, advance_sequence
+from ottla.storage.producers.producer_state import SEQUENCE_MAX, BatchMetadata, ProducerStates, advance_sequence
 from tests.storage.batches import NOW_MS, batch, state_of
 
 
@@ -30,7 +30,7 @@ class Partition:
         self.states = ProducerStates()
         self.end = 0
 
-    def append(self, sent: BatchHeader, now_ms: int = 0) -> BatchMark | None:
+    def append(self, sent: BatchHeader, now_ms: int = 0) -> BatchMetadata | None:
         """Append a batch. Returns None, or the original batch's mark for a duplicate."""
         mark = self.states.check(sent)
         if mark is None:

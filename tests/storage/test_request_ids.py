@@ -14,7 +14,7 @@ from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state, request_ids
-from ottla.storage.producers.producer_state import BatchMark, ProducerStates
+from ottla.storage.producers.producer_state import BatchMetadata, ProducerStates
 from ottla.storage.producers.request_ids import FIRST_ID, KEPT_MAX, KEPT_MS, KeptRequest, RequestTable, id_of
 from tests.storage.batches import NOW_MS, batch, run, state_of
 
@@ -36,7 +36,7 @@ def test_a_repeated_request_is_found_with_its_offsets() -> None:
     states = ProducerStates()
     assert states.check(request("one", 3)) is None
     states.update(request("one", 3), 7, NOW_MS)
-    assert states.check(request("one", 3)) == BatchMark(0, 2, 7, 9)
+    assert states.check(request("one", 3)) == BatchMetadata(0, 2, 7, 9)
     assert states.check(request("two", 3)) is None
 
 

@@ -89,7 +89,7 @@ def test_a_lookup_restarts_when_its_segments_are_truncated_or_deleted(log: Parti
 
 def test_before_cut_returns_the_producer_state_for_the_truncation(log: PartitionLog) -> None:
     turns: list[int] = []
-    known = run(_among_others(log.facts_for_truncation(BATCHES - 10), turns.append))
+    known = run(_among_others(log.plan_truncation(BATCHES - 10), turns.append))
     assert known is not None
     assert len(turns) >= STEPS - 1
     log.truncate_to(BATCHES - 10, known)
@@ -100,7 +100,7 @@ def test_before_cut_returns_the_producer_state_for_the_truncation(log: Partition
 
 def test_the_producer_state_from_before_another_truncation_is_ignored(log: PartitionLog) -> None:
     async def two_cuts() -> None:
-        known = await log.facts_for_truncation(BATCHES - 10)
+        known = await log.plan_truncation(BATCHES - 10)
         log.truncate_to(BATCHES - 20)
         for number in range(20):
             data = batch(b"w", timestamp_ms=NOW_MS, producer_id=8, base_sequence=number)
@@ -112,8 +112,8 @@ def test_the_producer_state_from_before_another_truncation_is_ignored(log: Parti
 
 
 def test_before_cut_reads_nothing_when_nothing_is_truncated(log: PartitionLog) -> None:
-    assert run(log.facts_for_truncation(BATCHES)) is None
-    assert run(log.facts_for_truncation(0)) is None, "a truncation to the log's start keeps nothing"
+    assert run(log.plan_truncation(BATCHES)) is None
+    assert run(log.plan_truncation(0)) is None, "a truncation to the log's start keeps nothing"
 
 
 def test_concurrent_long_operations_run_one_step_at_a_time() -> None:
@@ -147,7 +147,7 @@ def test_concurrent_long_operations_run_one_step_at_a_time() -> None:
 def test_large_batches_are_decompressed_in_few_threads(monkeypatch: pytest.MonkeyPatch) -> None:
     """A lookup by time in a batch of 900 KB blocked a node for 0.8 s."""
     log = PartitionLog.create(SimDisk(random.Random(1)), "t-0", LogConfig())
-    values = (b"", os.urandom(2 * log_lookup.AT_ONCE_BYTES))
+    values = (b"", os.urandom(2 * log_lookup.MAX_BYTES_PER_STEP))
     log.append_as_leader(batch(*values, compression=Compression.ZSTD), 0, NOW_MS)
     threads: set[threading.Thread] = set()
     at_work, most = 0, 0

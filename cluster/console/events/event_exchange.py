@@ -68,7 +68,7 @@ class EventExchange:
         return [node for node, has_answered in zip(others, answered, strict=True) if not has_answered]
 
     async def _fetch_from(self, node_id: int) -> bool:
-        new = await self._peers.ask_or_none(node_id, self._positions.get(node_id, EventPosition()), TIMEOUT_S)
+        new = await self._peers.call_or_none(node_id, self._positions.get(node_id, EventPosition()), TIMEOUT_S)
         if new is None:
             return False
         async for event in in_slices(new.events):

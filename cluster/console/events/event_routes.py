@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind
 from ottla.cluster.console.events.event_exchange import EventExchange
-from ottla.cluster.console.events.failover_story import STEP_KINDS, FailoverAssembler, FailoverStory
+from ottla.cluster.console.events.failover_timeline import STEP_KINDS, FailoverAssembler, FailoverTimeline
 from ottla.cluster.console.routes import route
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -40,8 +40,8 @@ class FailoversRequest(Struct, frozen=True):
 class FailoverList(Struct, frozen=True):
     """The latest failovers without their partitions, newest first. selected: None if it is not known."""
 
-    failovers: list[FailoverStory]
-    selected: FailoverStory | None
+    failovers: list[FailoverTimeline]
+    selected: FailoverTimeline | None
     missing_nodes: list[int]
 
 

@@ -45,5 +45,5 @@ class QuorumStates:
     async def fetch_result(self) -> dict[int, QuorumState]:
         """Ask all members now."""
         nodes = {self._driver.node_id, *(each.node_id for each in self._driver.node.membership.members)}
-        found = await asyncio.gather(*(self._peers.ask_or_none(each, None, TIMEOUT_S) for each in sorted(nodes)))
+        found = await asyncio.gather(*(self._peers.call_or_none(each, None, TIMEOUT_S) for each in sorted(nodes)))
         return {each.status.node_id: each for each in found if each is not None}

@@ -98,7 +98,7 @@ class LabRoutes:
         """Show each node with its role, its partitions and its fault."""
         self._admit(caller, "DescribeQuorum")
         nodes = sorted(self._parts.metadata.image.brokers)
-        states = await asyncio.gather(*(self._peers.ask_or_none(each, LabCommand(), STATE_S) for each in nodes))
+        states = await asyncio.gather(*(self._peers.call_or_none(each, LabCommand(), STATE_S) for each in nodes))
         image = self._parts.metadata.image
         leads, replicas, in_sync = Counter[int](), Counter[int](), Counter[int]()
         async for _, _, partition in in_slices(image.partitions()):
@@ -189,7 +189,7 @@ class LabRoutes:
         if node_id not in self._parts.metadata.image.brokers:
             raise ResourceNotFoundError(f"there is no node {node_id}: `ottla cluster describe` lists the nodes")
         try:
-            return await self._peers.ask(node_id, command, COMMAND_S)
+            return await self._peers.call(node_id, command, COMMAND_S)
         except PeerGoneError as error:
             raise PeerGoneError(f"node {node_id} does not answer ({error}): wait until it is back") from error
 

@@ -8,7 +8,7 @@ from ottla.cpu_threads import run_in_cpu_thread
 GZIP_HEADER = ("Content-Encoding", "gzip")
 GZIP_FORMAT = 16 + zlib.MAX_WBITS
 FASTEST = 1
-AT_ONCE_BYTES = 32 << 10
+MAX_BYTES_PER_STEP = 32 << 10
 
 
 def accepts_gzip(headers: Mapping[str, str]) -> bool:
@@ -29,7 +29,7 @@ class GzipBody:
     async def compress_part(self, part: bytes, *, is_last: bool = False) -> bytes:
         """Return bytes from which the client can read the whole part."""
         mode = zlib.Z_FINISH if is_last else zlib.Z_FULL_FLUSH
-        if len(part) <= AT_ONCE_BYTES:
+        if len(part) <= MAX_BYTES_PER_STEP:
             return self._compress(part, mode)
         return await run_in_cpu_thread(self._compress, part, mode)
 

@@ -87,6 +87,6 @@ class SharedSessions:
     async def _ask(self, node_id: int, request: SessionExchange, timeout_s: float) -> None:
         # A node that is down, or that runs an older release, catches up when the session is next used.
         with suppress(PeerGoneError):
-            reply = await self._exchanges.ask(node_id, request, timeout_s)
+            reply = await self._exchanges.call(node_id, request, timeout_s)
             if reply.session is not None:
                 self._table.merge_session(reply.session)

@@ -85,7 +85,7 @@ class BrokerViews:
     async def show_support_files(self, caller: Caller, request: SupportFilesRequest) -> NodeSupportFiles:
         """Show a node's settings without secrets, its metrics and its last log lines."""
         self._sources.rights_of(caller).require_cluster_right("/api/v1/support")
-        reply = await self._sources.observer.nodes.ask(request.node_id, GetSupportFiles(), SUPPORT_TIMEOUT_S)
+        reply = await self._sources.observer.nodes.call(request.node_id, GetSupportFiles(), SUPPORT_TIMEOUT_S)
         if reply.support is None:
             raise PeerGoneError(f"node {request.node_id} has not sent its files: check that it runs this release")
         return reply.support

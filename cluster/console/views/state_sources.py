@@ -6,7 +6,7 @@ from ottla.cluster.console.views.histories import ClusterHistories
 from ottla.cluster.console.views.partition_census import PartitionCensus
 from ottla.cluster.console.views.state_survey import WAIT_S, StateSurvey
 from ottla.cluster.console.views.visible_groups import VisibleGroups
-from ottla.cluster.metrics.cluster_facts import ClusterSurvey
+from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
@@ -15,7 +15,7 @@ from ottla.cluster.security.caller import Caller
 class StateSources:
     """Holds the survey of all nodes, and the results that are computed from it."""
 
-    def __init__(self, observer: NodeObserver, metrics: ClusterSurvey, authorizer: Authorizer) -> None:
+    def __init__(self, observer: NodeObserver, metrics: ClusterCollector, authorizer: Authorizer) -> None:
         self.observer = observer
         self.node = observer.node
         self.survey = StateSurvey(observer, NextRecordTimestamps(metrics.reporters, WAIT_S))

@@ -51,7 +51,7 @@ class StateSurvey:
         """Ask the nodes that are not missing. Returns their replies, and the ids of all other nodes."""
         state = await self.current_state()
         asked, nodes = sorted(state.nodes), self._observer.nodes
-        replies = await asyncio.gather(*(nodes.ask_or_none(each, query, self._timeout_s(each)) for each in asked))
+        replies = await asyncio.gather(*(nodes.call_or_none(each, query, self._timeout_s(each)) for each in asked))
         found = {node_id: reply for node_id, reply in zip(asked, replies, strict=True) if reply is not None}
         return found, sorted(state.image.brokers.keys() - found.keys())
 
@@ -91,7 +91,7 @@ class StateSurvey:
     async def _ask_for_state(self, node_id: int, query: GetNodeState) -> None:
         self._asking.add(node_id)
         try:
-            reply = await self._observer.nodes.ask_or_none(node_id, query, TIMEOUT_S)
+            reply = await self._observer.nodes.call_or_none(node_id, query, TIMEOUT_S)
         except Exception:
             # The request is a task of the node, so its error would end the node.
             log.exception("the console cannot get the state of a node: this is a bug in Ottla", node=node_id)

@@ -248,7 +248,7 @@ class ClassicGroup(Roster):
         def current() -> bool:
             return self.state is ClassicGroupState.COMPLETING_REBALANCE and self.generation == generation
 
-        def kept() -> GroupStep:
+        def on_commit() -> GroupStep:
             if not current():
                 return GroupStep()
             self.assignment_is_being_kept = False
@@ -256,14 +256,14 @@ class ClassicGroup(Roster):
             self._become(ClassicGroupState.STABLE, now.wall_ms)
             return self._answer_syncs()
 
-        def lost(error: OttlaError) -> GroupStep:
+        def on_failure(error: OttlaError) -> GroupStep:
             if not current():
                 return GroupStep()
             self.assignment_is_being_kept = False
             return self._fail_syncs(_of_the_log(error))
 
         record = self.record(assignments, now.wall_ms)
-        return GroupStep(records=[record], kept=kept, lost=lost)
+        return GroupStep(records=[record], on_commit=on_commit, on_failure=on_failure)
 
     def set_assignments(self, assignments: Mapping[str, bytes]) -> None:
         """Set the members' assignments."""

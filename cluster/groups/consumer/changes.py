@@ -1,6 +1,6 @@
 """The records for changes of a KIP-848 group. Pure."""
 
-from ottla.cluster.groups.consumer.reconciliation import Assignment, ClassicTerms, ConsumerMember
+from ottla.cluster.groups.consumer.reconciliation import Assignment, ClassicProtocolMetadata, ConsumerMember
 from ottla.cluster.groups.consumer.state import ConsumerGroupState, by_topic
 from ottla.cluster.groups.records import consumer as r
 from ottla.cluster.groups.records.group_record import GroupRecord
@@ -36,7 +36,7 @@ def subscription(group_id: str, member: ConsumerMember) -> GroupRecord:
             rebalance_timeout_ms=member.rebalance_timeout_ms,
             server_assignor=member.assignor,
             classic_member_metadata=_classic(member.classic),
-            own_times=None if member.own_times is None else r.OwnTimes(**member.own_times._asdict()),
+            own_times=None if member.own_times is None else r.MemberTimeouts(**member.own_times._asdict()),
         ),
     )
 
@@ -95,7 +95,7 @@ def no_group(group_id: str, state: ConsumerGroupState) -> list[GroupRecord]:
     return records
 
 
-def _classic(classic: ClassicTerms | None) -> r.ClassicMemberMetadata | None:
+def _classic(classic: ClassicProtocolMetadata | None) -> r.ClassicMemberMetadata | None:
     if classic is None:
         return None
     return r.ClassicMemberMetadata(

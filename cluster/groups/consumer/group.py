@@ -94,18 +94,18 @@ class ConsumerGroup:
                 return GroupStep()
             return step
         self._pending.append(step)
-        step.kept = partial(self._kept, step)
-        step.lost = partial(self._lost, step)
+        step.on_commit = partial(self._on_commit, step)
+        step.on_failure = partial(self._on_failure, step)
         return step
 
-    def _kept(self, step: GroupStep) -> GroupStep:
+    def _on_commit(self, step: GroupStep) -> GroupStep:
         self._pending.remove(step)
         self.committed.replay_all(step.records)
         if not self._pending:
             self.sessions.forget_others(self.current.members)
         return GroupStep()
 
-    def _lost(self, step: GroupStep, _cause: OttlaError) -> GroupStep:
+    def _on_failure(self, step: GroupStep, _cause: OttlaError) -> GroupStep:
         self._pending.remove(step)
         self.current = self.committed.copy()
         self._checked_topics = None

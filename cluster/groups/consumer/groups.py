@@ -78,7 +78,7 @@ class ConsumerGroups:
             group.renew_session(member, now)
         step = self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
         self.groups[request.group_id] = group
-        step.when_lost(lambda _: self._never_was(group, not_kept))
+        step.add_on_failure(lambda _: self._never_was(group, not_kept))
         return step
 
     def _never_was(self, group: ConsumerGroup, not_kept: Callable[[], None]) -> GroupStep:
@@ -95,7 +95,7 @@ class ConsumerGroups:
         group.emit(*changes.no_group(group_id, group.current))
         step = group.finish(GroupStep())
         del self.groups[group_id]
-        step.when_lost(lambda _: self._still_is(group))
+        step.add_on_failure(lambda _: self._still_is(group))
         return step
 
     def _still_is(self, group: ConsumerGroup) -> GroupStep:

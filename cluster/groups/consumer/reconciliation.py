@@ -50,7 +50,7 @@ class MemberState(IntEnum):
     UNRELEASED_PARTITIONS = 2
 
 
-class ClassicTerms(NamedTuple):
+class ClassicProtocolMetadata(NamedTuple):
     """The parameters of a member with the classic protocol. protocols: its assignors, each with its subscription."""
 
     session_timeout_ms: int
@@ -78,7 +78,7 @@ class ConsumerMember(msgspec.Struct, frozen=True):
     state: MemberState = MemberState.STABLE
     assigned: Assignment = NOTHING
     revoking: Assignment = NOTHING
-    classic: ClassicTerms | None = None
+    classic: ClassicProtocolMetadata | None = None
     own_times: ConsumerTimes | None = None
 
     @property

@@ -15,7 +15,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
     NOTHING,
     AssignedPartition,
     Assignment,
-    ClassicTerms,
+    ClassicProtocolMetadata,
     ConsumerMember,
     MemberState,
 )
@@ -223,15 +223,15 @@ class ConsumerGroupState(msgspec.Struct):
             self.owners[each] = member.member_id
 
 
-def _classic(value: r.ClassicMemberMetadata | None) -> ClassicTerms | None:
+def _classic(value: r.ClassicMemberMetadata | None) -> ClassicProtocolMetadata | None:
     if value is None:
         return None
-    return ClassicTerms(
+    return ClassicProtocolMetadata(
         value.session_timeout_ms, tuple((each.name, each.metadata) for each in value.supported_protocols)
     )
 
 
-def _own_times(value: r.OwnTimes | None) -> ConsumerTimes | None:
+def _own_times(value: r.MemberTimeouts | None) -> ConsumerTimes | None:
     if value is None:
         return None
     return ConsumerTimes(value.session_timeout_ms, value.heartbeat_interval_ms)

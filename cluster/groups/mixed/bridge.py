@@ -14,7 +14,13 @@ from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.member import rebalance_timeout_ms
 from ottla.cluster.groups.consumer.group import ConsumerGroup
-from ottla.cluster.groups.consumer.reconciliation import JOINING, NOTHING, ClassicTerms, ConsumerMember, MemberState
+from ottla.cluster.groups.consumer.reconciliation import (
+    JOINING,
+    NOTHING,
+    ClassicProtocolMetadata,
+    ConsumerMember,
+    MemberState,
+)
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import (
@@ -70,7 +76,7 @@ class ClassicBridge:
             topics=tuple(sorted(set(wanted.topics))),
             regex=None,
             assignor=None,
-            classic=ClassicTerms(
+            classic=ClassicProtocolMetadata(
                 request.session_timeout_ms, tuple((each.name, each.metadata) for each in request.protocols)
             ),
         )

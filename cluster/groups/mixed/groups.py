@@ -128,14 +128,14 @@ class GroupTable:
         self.consumer.take_out(group)
         self.classic[group_id] = classic
 
-        def lost(cause: OttlaError) -> GroupStep:
+        def on_failure(cause: OttlaError) -> GroupStep:
             if self.classic.get(group_id) is not classic:
                 return GroupStep()
             del self.classic[group_id]
             self.consumer.put_back(group)
             return classic.refuse_all(cause)
 
-        step.when_lost(lost)
+        step.add_on_failure(on_failure)
         return step
 
     def join(
@@ -182,18 +182,18 @@ class GroupTable:
             step = self._apply_downgrade(group.group_id, group.finish(GroupStep()))
         else:
             return self._bridge.join(group, request, caller, pending_reply, now)
-        kept_before = step.kept
-        assert kept_before is not None
+        earlier_on_commit = step.on_commit
+        assert earlier_on_commit is not None
 
-        def kept() -> GroupStep:
-            kept_before()
+        def on_commit() -> GroupStep:
+            earlier_on_commit()
             try:
                 return self.join(request, caller, pending_reply, now)
             except OttlaError as error:
                 return GroupStep().answer(pending_reply, error)
 
-        step.kept = kept
-        step.when_lost(lambda cause: GroupStep().answer(pending_reply, cause))
+        step.on_commit = on_commit
+        step.add_on_failure(lambda cause: GroupStep().answer(pending_reply, cause))
         return step
 
     def _replaces_the_last(self, group: ConsumerGroup, request: JoinGroupRequest) -> bool:
@@ -289,13 +289,13 @@ class GroupTable:
         if group is not None and group.state is not ClassicGroupState.EMPTY:
             raise NonEmptyGroupError(f"group {group_id} has members ({len(group.members)}); stop them first")
 
-        def kept() -> GroupStep:
+        def on_commit() -> GroupStep:
             current = self.classic.get(group_id)
             if current is group and (group is None or group.state is ClassicGroupState.EMPTY):
                 self.classic.pop(group_id, None)
             return GroupStep()
 
-        return GroupStep(records=[GroupRecord(GroupMetadataKey(group=group_id), None)], kept=kept)
+        return GroupStep(records=[GroupRecord(GroupMetadataKey(group=group_id), None)], on_commit=on_commit)
 
     def check_delete_offsets(self, group_id: str) -> None:
         """Check that offsets of a group may be deleted. Raises NonEmptyGroupError.

@@ -18,7 +18,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
     NOTHING,
     AssignedPartition,
     Assignment,
-    ClassicTerms,
+    ClassicProtocolMetadata,
     ConsumerMember,
 )
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
@@ -76,7 +76,7 @@ def upgraded(group: ClassicGroup, topics: TopicsSnapshot) -> list[GroupRecord]:
             epoch=epoch,
             previous_epoch=epoch,
             assigned=has[each.member_id],
-            classic=ClassicTerms(each.session_timeout_ms, each.protocols),
+            classic=ClassicProtocolMetadata(each.session_timeout_ms, each.protocols),
         )
         records += [
             changes.subscription(group_id, member),

@@ -80,7 +80,7 @@ class ClassicMemberMetadata(KafkaMessage):
     )
 
 
-class OwnTimes(KafkaMessage):
+class MemberTimeouts(KafkaMessage):
     """The times of a member that does not use those of its group."""
 
     session_timeout_ms: int = 0
@@ -108,7 +108,7 @@ class ConsumerGroupMemberMetadataValue(KafkaMessage):
     rebalance_timeout_ms: int = -1
     server_assignor: str | None = None
     classic_member_metadata: ClassicMemberMetadata | None = None
-    own_times: OwnTimes | None = None
+    own_times: MemberTimeouts | None = None
 
     VERSION: ClassVar[int] = 0
     FLEXIBLE: ClassVar[int] = 0
@@ -122,7 +122,7 @@ class ConsumerGroupMemberMetadataValue(KafkaMessage):
         Field("rebalance_timeout_ms", "int32", 0, 0),
         Field("server_assignor", "string", 0, 0, nullable_since=0),
         Field("classic_member_metadata", "struct", 0, 0, nullable_since=0, tag=0, item=ClassicMemberMetadata),
-        Field("own_times", "struct", 0, 0, nullable_since=0, tag=OWN_TIMES_TAG, item=OwnTimes),
+        Field("own_times", "struct", 0, 0, nullable_since=0, tag=OWN_TIMES_TAG, item=MemberTimeouts),
     )
 
 

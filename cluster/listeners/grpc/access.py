@@ -7,7 +7,7 @@ from ottla.cluster.security.authorization.acl_rules import AccessQuestion
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.client_quotas import ClientQuotaService
-from ottla.cluster.services.scram_users import DescribedUser, ScramUserService, WantedCredential
+from ottla.cluster.services.scram_users import DescribedUser, RequestedCredential, ScramUserService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import ANY, WILDCARD, Acl, AclFields, PatternType, Permission
 from ottla.v1 import admin_pb2 as pb
@@ -79,10 +79,12 @@ class GrpcAccess(GrpcConfigs):
         self, request: pb.AlterUserScramCredentialsRequest, context: Context
     ) -> pb.AlterUserScramCredentialsResponse:
         """Set and delete credentials, with a separate result for each user."""
-        wanted = [WantedCredential(each.user, each.mechanism) for each in request.deletions]
+        wanted = [RequestedCredential(each.user, each.mechanism) for each in request.deletions]
         wanted += await map_in_pieces(
             request.upsertions,
-            lambda each: WantedCredential(each.user, each.mechanism, each.iterations, each.salt, each.salted_password),
+            lambda each: RequestedCredential(
+                each.user, each.mechanism, each.iterations, each.salt, each.salted_password
+            ),
         )
         work = self._users.alter_users(self._caller(context), wanted, context.time_remaining())
         outcomes = await or_abort(work, context)

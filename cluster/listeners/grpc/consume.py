@@ -25,9 +25,9 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
-USUAL_RECORDS = 1000
-USUAL_BYTES = 4 << 20
-USUAL_RESPONSE_BYTES = 4_000_000
+DEFAULT_RECORDS = 1000
+DEFAULT_BYTES = 4 << 20
+DEFAULT_RESPONSE_BYTES = 4_000_000
 RECORDS_MAX, BYTES_MAX, RESPONSE_BYTES_MAX = 100_000, 64 << 20, 64 << 20
 """Upper limits for the values that a client may request."""
 RECORDS_IN_ONE = 100
@@ -42,7 +42,7 @@ KEEPALIVE_S = 9.5
 """Idle time after which a keepalive is sent. Clients expect one every ten seconds, and proxies end calls that are idle
 for a minute.
 """
-KEEPALIVES_AT_ONCE = 16
+MAX_KEEPALIVES_PER_STEP = 16
 """Maximum number of keepalives in a tick of 10 ms. Each takes 0.3 ms, which leaves half of the time to other work."""
 READ_ONLY_IDLE_S = 1.0
 """A client that has half-closed its stream can only read. Its call ends when no records have arrived for this time, or
@@ -71,7 +71,7 @@ class GrpcConsume:
         self._admin = admin
         self._authorizer = authorizer
         self._streams = StreamLimiter(memory)
-        self._keepalive_timers = CoarseTimers(KEEPALIVES_AT_ONCE)
+        self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._ends = RoundLimiter()
 
     async def serve(self, caller: Caller, context: Context) -> None:
@@ -115,8 +115,8 @@ class GrpcConsume:
             GroupSubscription(wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS),
             latest=wanted.start == pb.START_POSITION_LATEST,
             by_key=wanted.order == pb.DELIVERY_ORDER_UNSPECIFIED,
-            max_records=min(wanted.max_outstanding_records or USUAL_RECORDS, RECORDS_MAX),
-            max_bytes=min(wanted.max_outstanding_bytes or USUAL_BYTES, BYTES_MAX),
+            max_records=min(wanted.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
+            max_bytes=min(wanted.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
             max_deliveries=wanted.max_deliveries,
         )
 
@@ -137,7 +137,7 @@ class _ConsumeSession:
         self._context = context
         self._text = wanted.text
         self._sends_assignments = wanted.show_assignments
-        self._max_bytes = min(wanted.max_response_bytes or USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
+        self._max_bytes = min(wanted.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         self._now_s = asyncio.get_running_loop().time
         self._sent_s = self._now_s()
         self._keepalive_timers = keepalive_timers
@@ -246,7 +246,7 @@ class _ConsumeSession:
         if not self._consumer.partitions.claimed:
             await self._ends.acquire()
 
-    def time_is_up(self) -> None:
+    def on_timeout(self) -> None:
         """Send a keepalive if the stream has been idle, and set the next timer.
 
         Only idle streams are woken, because there are thousands of streams.

@@ -13,7 +13,7 @@ from ottla.v1 import log_pb2 as pb
 
 DEFAULT_PARTITION_BYTES = 1 << 20
 DEFAULT_FETCH_BYTES = 3 << 20
-USUAL_MESSAGE_BYTES = (4 << 20) - 4096
+DEFAULT_MESSAGE_BYTES = (4 << 20) - 4096
 """The message size that every gRPC client accepts by default, minus some room for the fields around the records."""
 PARTITION_OVERHEAD = 512
 """Maximum size of a partition's result without its records."""
@@ -55,7 +55,7 @@ class GrpcFetch:
             caller, asked, max_wait_s=wait_s, min_bytes=max(request.min_bytes, 1), max_bytes=room, counted=False
         )
         response = pb.FetchResponse()
-        answer = FetchAnswer(request.form, room, max(request.max_bytes, USUAL_MESSAGE_BYTES))
+        answer = FetchAnswer(request.form, room, max(request.max_bytes, DEFAULT_MESSAGE_BYTES))
         yield_budget = YieldBudget()
         for each, result in zip(asked, results, strict=True):
             await yield_budget.pause()

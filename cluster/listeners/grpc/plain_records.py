@@ -16,7 +16,7 @@ from ottla.v1 import log_pb2 as pb
 
 RECORDS_MAX = 20_000
 """Maximum number of records in one response: more would block the event loop, however small they are."""
-AT_ONCE_BYTES = 8 << 10
+MAX_BYTES_PER_STEP = 8 << 10
 """Uncompressed batches up to this size are decoded on the event loop, which takes less time than using a thread."""
 REMEMBERED_BYTES = 32 << 20
 """Maximum total size of the cached remainders of partially sent batches."""
@@ -178,7 +178,7 @@ class _Unpacking:
 
 
 def _is_small(batches: memoryview) -> bool:
-    return len(batches) <= AT_ONCE_BYTES and all(
+    return len(batches) <= MAX_BYTES_PER_STEP and all(
         header.compression == Compression.NONE for _, header in iter_headers(batches)
     )
 

@@ -38,9 +38,9 @@ DEFAULT_TIMEOUT_S = 30.0
 MAX_IN_FLIGHT = 256
 """Number of requests of one stream that may wait for replicas. Above it, the stream is not read."""
 
-AT_ONCE_RECORDS = 1000
-AT_ONCE_BYTES = 64 << 10
-AT_ONCE_PARTS = 500
+MAX_RECORDS_PER_STEP = 1000
+MAX_BYTES_PER_STEP = 64 << 10
+MAX_PARTITIONS_PER_STEP = 500
 """Up to these limits, plain records are encoded on the event loop; more would block it and go to a thread."""
 PRODUCER_EPOCH_MAX = 2**15 - 1
 
@@ -114,8 +114,8 @@ class GrpcProduce:
     async def packed(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
         """Return each partition's batches, or the error instead. Many plain records are encoded in a thread."""
         records = sum(len(each.records) for each in request.partitions)
-        if len(request.partitions) <= AT_ONCE_PARTS and (
-            not records or (records <= AT_ONCE_RECORDS and request.ByteSize() <= AT_ONCE_BYTES)
+        if len(request.partitions) <= MAX_PARTITIONS_PER_STEP and (
+            not records or (records <= MAX_RECORDS_PER_STEP and request.ByteSize() <= MAX_BYTES_PER_STEP)
         ):
             return _pack_all(request, self._now_wall_ms())
         return await run_in_cpu_thread(_pack_all, request, self._now_wall_ms())

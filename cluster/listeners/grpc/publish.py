@@ -29,8 +29,8 @@ OF_TIME_LEFT = 0.9
 """The part of a call's remaining time that may be used. The rest is reserved for reporting a failure to the client."""
 REQUEST_ID_MAX = 255
 
-AT_ONCE_RECORDS = 500
-AT_ONCE_BYTES = 256 << 10
+MAX_RECORDS_PER_STEP = 500
+MAX_BYTES_PER_STEP = 256 << 10
 """Above these limits, requests are encoded in a thread instead of on the event loop."""
 
 
@@ -108,7 +108,7 @@ class GrpcPublish:
         now_ms = self._now_wall_ms()
         due = due_of(request, now_ms)
         partitions = await self._handler.partitions(caller, request.topic)
-        if len(request.records) <= AT_ONCE_RECORDS and request.ByteSize() <= AT_ONCE_BYTES:
+        if len(request.records) <= MAX_RECORDS_PER_STEP and request.ByteSize() <= MAX_BYTES_PER_STEP:
             found = _packed(request, partitions, now_ms, due)
         else:
             found = await run_in_cpu_thread(_packed, request, partitions, now_ms, due)

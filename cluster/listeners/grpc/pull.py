@@ -12,10 +12,10 @@ from ottla.cluster.services.admin import AdminService
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
-USUAL_RECORDS, RECORDS_MAX = 100, 10_000
-USUAL_WAIT_MS, WAIT_MS_MAX = 20_000, 50_000
-USUAL_DEADLINE_MS, DEADLINE_MS_MAX = 30_000, 12 * 60 * 60 * 1000
-USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX = 4_000_000, 18 << 20
+DEFAULT_RECORDS, RECORDS_MAX = 100, 10_000
+DEFAULT_WAIT_MS, WAIT_MS_MAX = 20_000, 50_000
+DEFAULT_DEADLINE_MS, DEADLINE_MS_MAX = 30_000, 12 * 60 * 60 * 1000
+DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX = 4_000_000, 18 << 20
 """Every gRPC client accepts messages of the default size. The maximum is larger than the largest record and fits into a
 frame between nodes.
 """
@@ -56,15 +56,17 @@ class GrpcPull:
         if request.topics:
             rights = ConsumerRights(self._authorizer, self._admin, caller, "Pull", request.group)
             await check_topics(self._admin, rights, request.topics, "")
-        wait_ms = _checked_option("max_wait_ms", request.max_wait_ms, USUAL_WAIT_MS, WAIT_MS_MAX)
-        deadline_ms = _checked_option("ack_deadline_ms", request.ack_deadline_ms, USUAL_DEADLINE_MS, DEADLINE_MS_MAX)
+        wait_ms = _checked_option("max_wait_ms", request.max_wait_ms, DEFAULT_WAIT_MS, WAIT_MS_MAX)
+        deadline_ms = _checked_option("ack_deadline_ms", request.ack_deadline_ms, DEFAULT_DEADLINE_MS, DEADLINE_MS_MAX)
         take = Receive(
             caller,
             request.group,
             self._pulls.new_id(),
             tuple(dict.fromkeys(request.topics)),
-            _checked_option("max_records", request.max_records, USUAL_RECORDS, RECORDS_MAX),
-            _checked_option("max_response_bytes", request.max_response_bytes, USUAL_RESPONSE_BYTES, RESPONSE_BYTES_MAX),
+            _checked_option("max_records", request.max_records, DEFAULT_RECORDS, RECORDS_MAX),
+            _checked_option(
+                "max_response_bytes", request.max_response_bytes, DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX
+            ),
             wait_ms,
             deadline_ms,
         )

@@ -8,8 +8,8 @@ import grpc.aio
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.fetch import (
+    DEFAULT_MESSAGE_BYTES,
     DEFAULT_PARTITION_BYTES,
-    USUAL_MESSAGE_BYTES,
     FetchAnswer,
     GrpcFetch,
     check_form,
@@ -73,7 +73,7 @@ class _FetchStream:
         self._no_more_credit = False
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
         self._max_bytes = DEFAULT_PARTITION_BYTES
-        self._record_bytes = USUAL_MESSAGE_BYTES
+        self._record_bytes = DEFAULT_MESSAGE_BYTES
         self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._on_change)
         self._turn = asyncio.Event()
         self._asked = False
@@ -113,7 +113,7 @@ class _FetchStream:
         check_not_negative("max_bytes", first.max_bytes)
         self._form = first.form
         self._max_bytes = min(first.max_bytes or self._max_bytes, self._fetch.max_response_bytes)
-        self._record_bytes = max(first.max_bytes, USUAL_MESSAGE_BYTES)
+        self._record_bytes = max(first.max_bytes, DEFAULT_MESSAGE_BYTES)
         await self._apply_request(first)
 
     async def _apply_request(self, message: pb.StreamFetchRequest) -> None:
@@ -149,7 +149,7 @@ class _FetchStream:
         """Request a slot in which `send` sends a response or ends the call."""
         if not self._asked:
             self._asked = True
-            self._fetch.stream_limiter.turns.ask(self._turn.set)
+            self._fetch.stream_limiter.turns.call(self._turn.set)
 
     async def send(self) -> None:
         """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a

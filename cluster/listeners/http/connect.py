@@ -32,7 +32,7 @@ CALLS_MAX = 960
 """Maximum number of concurrent calls, most of them long polls. The listener accepts more connections, so that health
 checks always get through.
 """
-AT_ONCE_BYTES = 4 << 10
+MAX_BYTES_PER_STEP = 4 << 10
 """Longer messages are converted in a thread."""
 TIMEOUT_DIGITS = 10
 ENCODINGS = ("identity", "gzip")
@@ -125,12 +125,12 @@ class ConnectCalls:
         return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
     async def _read(self, kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
-        if len(body) <= AT_ONCE_BYTES and not zipped:
+        if len(body) <= MAX_BYTES_PER_STEP and not zipped:
             return form.read(kind, body)
         return await run_in_cpu_thread(_read, kind, form, body, zipped)
 
     async def _written(self, form: MessageFormat, message: Message) -> bytes:
-        if message.ByteSize() <= AT_ONCE_BYTES:
+        if message.ByteSize() <= MAX_BYTES_PER_STEP:
             return form.write(message)
         return await run_in_cpu_thread(form.write, message)
 

@@ -407,7 +407,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Send the answer after the wait, or process the poll as a normal Fetch if there is none."""
         if answer is None:
             slot = self._slot(ApiKey.FETCH)
-            self._listener.turns.ask(partial(self._fetch_after_idle_poll, wait.frame, slot))
+            self._listener.turns.call(partial(self._fetch_after_idle_poll, wait.frame, slot))
             return
         self._busy -= 1
         self.record_duration(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)

@@ -51,7 +51,7 @@ class PartitionKey(NamedTuple):
     partition: int
 
 
-class WantedPartition(NamedTuple):
+class RequestedPartition(NamedTuple):
     """The fetch parameters of a partition."""
 
     offset: int
@@ -75,10 +75,12 @@ class FetchSession:
         self.principal = principal
         self.epoch = 1
         self.used_ms = 0
-        self.wanted: OrderedDict[PartitionKey, WantedPartition] = OrderedDict()
+        self.wanted: OrderedDict[PartitionKey, RequestedPartition] = OrderedDict()
         self._sent: dict[PartitionKey, SentPartition] = {}
 
-    def update(self, wanted: Iterable[tuple[PartitionKey, WantedPartition]], forgotten: Iterable[PartitionKey]) -> None:
+    def update(
+        self, wanted: Iterable[tuple[PartitionKey, RequestedPartition]], forgotten: Iterable[PartitionKey]
+    ) -> None:
         """Apply the changes of one request."""
         for key, position in wanted:
             self.wanted[key] = position
@@ -109,7 +111,7 @@ class FetchSessions:
         self._shares = FairShares[FetchSession]()
 
     def create_session(
-        self, partitions: Sequence[tuple[PartitionKey, WantedPartition]], principal: str = ""
+        self, partitions: Sequence[tuple[PartitionKey, RequestedPartition]], principal: str = ""
     ) -> FetchSession | None:
         """Begin a session with at most PARTITIONS_MAX partitions. Returns None if there is no place for it."""
         while len(self._sessions) >= SESSIONS_MAX or self._partitions + len(partitions) > PARTITIONS_MAX:
@@ -146,7 +148,7 @@ class FetchSessions:
         self,
         session_id: int,
         epoch: int,
-        wanted: Iterable[tuple[PartitionKey, WantedPartition]],
+        wanted: Iterable[tuple[PartitionKey, RequestedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> FetchSession:
         """Take the next request of a session with its changes. Raises FetchSessionIdNotFoundError,
@@ -167,7 +169,7 @@ class FetchSessions:
     def _update(
         self,
         session: FetchSession,
-        wanted: Iterable[tuple[PartitionKey, WantedPartition]],
+        wanted: Iterable[tuple[PartitionKey, RequestedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> None:
         """Change a session, and evict those of the principal with the most if there are too many partitions. A session

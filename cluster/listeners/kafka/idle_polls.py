@@ -203,7 +203,7 @@ class IdlePollWait:
         self._listen_no_more()
         self._asker.idle_poll_ended(self, None)
 
-    def time_is_up(self) -> None:
+    def on_timeout(self) -> None:
         """Send the cached response: there were no new records."""
         self._listen_no_more()
         self._asker.idle_poll_ended(self, self._polls.answer(self._poll, self.frame))

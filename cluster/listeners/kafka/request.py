@@ -17,7 +17,7 @@ from ottla.wire.schema import KafkaMessage, Request, Response
 RequestT = TypeVar("RequestT", bound=Request)
 T = TypeVar("T")
 
-AT_ONCE_BYTES = 64 << 10
+MAX_BYTES_PER_STEP = 64 << 10
 """Longer requests may contain thousands of items and take more than ten milliseconds to decode."""
 
 
@@ -97,7 +97,7 @@ async def serve(entry: KafkaApi, client: Client, header: RequestHeader, frame: m
     request = await read(entry.request, header, frame)
     response = await entry.answer(client, request)
     answer = await _done(len(frame), partial(answer_bytes, response, header))
-    if len(frame) > AT_ONCE_BYTES:
+    if len(frame) > MAX_BYTES_PER_STEP:
         lists = [*long_lists(request), *long_lists(response)]
         del request, response
         await clear_in_pieces(*lists)
@@ -120,7 +120,7 @@ def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
 
 async def _done(asked_bytes: int, work: Callable[[], T]) -> T:
     """Run work for a long request in a thread; its response may be long, too. Short work runs at once."""
-    if asked_bytes <= AT_ONCE_BYTES:
+    if asked_bytes <= MAX_BYTES_PER_STEP:
         return work()
     return await run_in_cpu_thread(work)
 

@@ -5,23 +5,23 @@ from collections.abc import Iterator
 from itertools import islice
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.records.batch import BatchHeader, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
 from ottla.records.record import UNREADABLE, Record, decode_batch
 
-AT_ONCE = 500
+MAX_RECORDS_PER_STEP = 500
 """Records per portion: two or three milliseconds on the event loop, including their processing."""
-BATCHES_AT_ONCE = 50
+MAX_BATCHES_PER_STEP = 50
 """Batches per portion, for batches with a single record each."""
 
 
 class BatchUnpacker:
     """Decodes batches. Unreadable ones are skipped, because they contain nothing to deliver."""
 
-    def __init__(self, batches: Buffer, offset: int, where: str, lines: RepeatedLines) -> None:
+    def __init__(self, batches: Buffer, offset: int, where: str, lines: RateLimitedLogger) -> None:
         """offset: earlier records are skipped. where: the partition, for messages written to `lines`."""
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
@@ -35,10 +35,10 @@ class BatchUnpacker:
         """Return the next records, from as many batches as needed, or none at the end."""
         found: list[Record] = []
         opened, yield_budget = 0, YieldBudget()
-        while len(found) < AT_ONCE and not (found and opened >= BATCHES_AT_ONCE):
+        while len(found) < MAX_RECORDS_PER_STEP and not (found and opened >= MAX_BATCHES_PER_STEP):
             # A reader that continues in the middle of a batch skips the records before its offset.
             await yield_budget.pause()
-            taken = self._take_records(AT_ONCE - len(found))
+            taken = self._take_records(MAX_RECORDS_PER_STEP - len(found))
             found += (each for each in taken if each.offset >= self._offset)
             if taken:
                 continue

@@ -16,7 +16,7 @@ from ottla.node_log import get_logger
 log = get_logger("consumers")
 
 GRACE_S = 1.0
-USUAL_BYTES = 128 << 20
+DEFAULT_BYTES = 128 << 20
 """The memory for records that wait for their consumers, if the process has no memory limit."""
 
 
@@ -33,7 +33,7 @@ class ConsumerRegistry:
     def __init__(self, dependencies: ConsumerDependencies, memory: int | None) -> None:
         """memory: the process's memory limit in bytes, None for no limit."""
         self._dependencies = dependencies
-        self.record_memory = RecordMemory(USUAL_BYTES if memory is None else memory // 8)
+        self.record_memory = RecordMemory(DEFAULT_BYTES if memory is None else memory // 8)
         """The memory for the records of all consumers."""
         self._consumers: dict[str, HostedConsumer] = {}
         self._tasks: asyncio.TaskGroup | None = None

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from ottla.clock import Clock
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.broker_lease import BrokerLease
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers.group_coordinator_client import GroupCoordinatorClient
 from ottla.cluster.messaging.consumers.group_topics import GroupTopics
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
@@ -38,7 +38,7 @@ class ConsumerDependencies(NamedTuple):
     join_limiter: JoinLimiter
     service_epoch: ServiceEpoch
     timetable: CoarseTimers
-    lines: RepeatedLines
+    lines: RateLimitedLogger
     authorizer: Authorizer
 
 

@@ -103,10 +103,10 @@ class GroupCoordinatorClient:
         """Send a member's heartbeat to the coordinator and return the answer.
 
         seen: the metadata offset that the coordinator must have applied before it answers. Raises the errors of
-        `RpcEndpoint.ask_target`.
+        `RpcEndpoint.call_target`.
         """
         asked = _CoordinatorQuery(caller, heartbeat=(request, client), seen=seen)
-        answer = await self._coordinators.ask_target(asked, max_wait_s)
+        answer = await self._coordinators.call_target(asked, max_wait_s)
         assert answer.heartbeat is not None
         return answer.heartbeat
 
@@ -115,14 +115,14 @@ class GroupCoordinatorClient:
     ) -> Sequence[PartitionOffset]:
         """Return the group's committed positions, in the order of `partitions`. Raises the errors of `heartbeat`."""
         asked = _CoordinatorQuery(caller, positions=(who, partitions))
-        return (await self._coordinators.ask_target(asked, max_wait_s)).positions
+        return (await self._coordinators.call_target(asked, max_wait_s)).positions
 
     async def commit(
         self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset], max_wait_s: float
     ) -> Sequence[int]:
         """Commit positions and return a Kafka error code for each. Raises the errors of `heartbeat`."""
         asked = _CoordinatorQuery(caller, commit=(who, positions))
-        return (await self._coordinators.ask_target(asked, max_wait_s)).codes
+        return (await self._coordinators.call_target(asked, max_wait_s)).codes
 
     async def handle_rpc(self, asked: _CoordinatorQuery) -> _CoordinatorAnswer:
         """Answer another node's request for a group that this node coordinates."""

@@ -6,7 +6,7 @@ from contextlib import ExitStack, asynccontextmanager
 
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 
-AT_ONCE = 4
+MAX_CONCURRENT_JOINS = 4
 """The number of slots. When the cluster is busy, each join takes longer, so fewer complete per second."""
 LONGEST_S = 0.5
 """A join whose coordinator does not answer releases its slot after this time."""
@@ -16,7 +16,7 @@ class JoinLimiter:
     """Provides slots for joining and leaving."""
 
     def __init__(self) -> None:
-        self._slots = asyncio.Semaphore(AT_ONCE)
+        self._slots = asyncio.Semaphore(MAX_CONCURRENT_JOINS)
         self._ends = RoundLimiter()
 
     @asynccontextmanager

@@ -91,7 +91,7 @@ class MemberNotifier:
     async def _ask(self, node_id: int, notification: MemberNotification) -> Sequence[str]:
         """Return the expected members that the node does not have; none if it does not answer."""
         try:
-            return await self._nodes.ask(node_id, notification, TIMEOUT_S)
+            return await self._nodes.call(node_id, notification, TIMEOUT_S)
         except PeerGoneError as error:
             log.debug("a member notification was lost", node=node_id, reason=str(error))
             return ()

@@ -49,7 +49,7 @@ class NodeLogReader:
                 return found
             if self._next is None:
                 ask = GetOffsetRange(self._topic, self._partition)
-                self._next = (await self._node.leaders.ask(ask)).start
+                self._next = (await self._node.leaders.call(ask)).start
             try:
                 batches, following = await self._read_batches(self._next)
             except OttlaError as error:
@@ -76,7 +76,7 @@ class NodeLogReader:
                 return found.batches, found.next_offset
             await self._wait_for_records(replica)
         asked = ReadBatches(self._topic, self._partition, offset, READ_BYTES, int(WAIT_S * 1000))
-        reply = await self._node.leaders.ask(asked)
+        reply = await self._node.leaders.call(asked)
         return reply.batches, reply.next_offset
 
     def _own_replica(self) -> Partition | None:
@@ -105,7 +105,7 @@ class NodeLogReader:
         now_s = asyncio.get_running_loop().time()
         self._due = self._node.timetable.add(self, now_s, WAIT_S)
 
-    def time_is_up(self) -> None:
+    def on_timeout(self) -> None:
         """Wake up only if something has changed: thousands of readers wait, and a wake-up costs more than a check."""
         replica = self._own_replica()
         if replica is not None and replica.high_watermark == self._next:
@@ -115,7 +115,7 @@ class NodeLogReader:
 
     async def _skip_deleted(self, offset: int) -> None:
         """Continue at the first available record. Raises LogTruncatedError if the log ends before `offset`."""
-        reply = await self._node.leaders.ask(GetOffsetRange(self._topic, self._partition))
+        reply = await self._node.leaders.call(GetOffsetRange(self._topic, self._partition))
         where = f"{self._topic}-{self._partition}"
         if reply.end < offset:
             # Clients with records in flight would receive other records with the same offsets.

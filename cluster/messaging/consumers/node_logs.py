@@ -79,7 +79,7 @@ class NodeLogs:
         """
         while True:
             try:
-                reply = await self._node.leaders.ask(ReadBatches(topic, partition, offset, max_bytes))
+                reply = await self._node.leaders.call(ReadBatches(topic, partition, offset, max_bytes))
             except OttlaError as error:
                 if error.code == ErrorCode.OFFSET_OUT_OF_RANGE:
                     raise RecordGoneError(str(error)) from error
@@ -92,11 +92,11 @@ class NodeLogs:
 
     async def start(self, topic: str, partition: int) -> int:
         """Return the log start offset."""
-        return (await self._node.leaders.ask(GetOffsetRange(topic, partition))).start
+        return (await self._node.leaders.call(GetOffsetRange(topic, partition))).start
 
     async def end(self, topic: str, partition: int) -> int:
         """Return the offset of the next record."""
-        return (await self._node.leaders.ask(GetOffsetRange(topic, partition))).end
+        return (await self._node.leaders.call(GetOffsetRange(topic, partition))).end
 
     def follow(self, topic: str, partition: int, start: int | None = None) -> NodeLogReader:
         """Return a reader that starts at an offset, or at the first record."""
@@ -104,7 +104,7 @@ class NodeLogs:
 
     async def delete_before(self, topic: str, partition: int, offset: int) -> None:
         """Delete the records before an offset."""
-        await self._node.leaders.ask(DeleteRecordsBefore(topic, partition, offset))
+        await self._node.leaders.call(DeleteRecordsBefore(topic, partition, offset))
 
     def stop_senders(self) -> None:
         """Stop sending."""

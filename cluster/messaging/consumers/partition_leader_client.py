@@ -76,10 +76,10 @@ class PartitionLeaderClient:
         self._delete_records = delete_records
         self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(admin))
 
-    async def ask(self, question: LeaderQuery) -> LeaderAnswer:
-        """Return the leader's answer. Raises the errors of `RpcEndpoint.ask_target`."""
+    async def call(self, question: LeaderQuery) -> LeaderAnswer:
+        """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`."""
         wait_s = question.wait_ms / 1000 if isinstance(question, ReadBatches) else 0
-        return await self._leaders.ask_target(question, MAX_WAIT_S, wait_s + ATTEMPT_S)
+        return await self._leaders.call_target(question, MAX_WAIT_S, wait_s + ATTEMPT_S)
 
     async def handle_rpc(self, question: LeaderQuery) -> LeaderAnswer:
         """Answer another node's request for a partition that this node leads. Raises the partition's error."""

@@ -162,7 +162,7 @@ class PullService:
 
     async def _take_back(self, what: ReturnRecords) -> None:
         try:
-            await self._nodes.ask_target(what, ATTEMPT_S)
+            await self._nodes.call_target(what, ATTEMPT_S)
         except OttlaError as error:
             log.info("records were not returned", group=what.group, reason=str(error))
 
@@ -182,7 +182,7 @@ class PullService:
     async def _poll_once(self, wanted: Receive, wait_s: float) -> PullReply:
         # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
         asked = msgspec.structs.replace(wanted, wait_ms=math.ceil(1000 * wait_s))
-        return await self._nodes.ask_target_once(asked, wait_s + ANSWER_S)
+        return await self._nodes.call_target_once(asked, wait_s + ANSWER_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
         """Send acknowledgements to the nodes that have leased the records. Returns the ack_ids that came too late.
@@ -205,7 +205,7 @@ class PullService:
             lender = self._admin.current_image().brokers.get(node_id)
             if lender is None or lender.fenced:
                 return part.ack_ids()
-            return (await self._nodes.ask(node_id, part, ATTEMPT_S + ANSWER_S)).lost
+            return (await self._nodes.call(node_id, part, ATTEMPT_S + ANSWER_S)).lost
 
         try:
             return await retry_with_backoff(attempt, max_wait_s)

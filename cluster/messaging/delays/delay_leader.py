@@ -26,7 +26,7 @@ WAITING_MAX = 250_000
 
 A node that takes over from others may load more, and then accepts no new ones.
 """
-ASKED_AT_ONCE = 50
+MAX_REQUESTS_PER_STEP = 50
 """Requests per iteration of the event loop: some ten milliseconds."""
 
 
@@ -106,7 +106,7 @@ def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch
 async def _check_repeat(shard: CoordinatorShard[DelayStateMachine], keep: StoreDelay) -> None:
     """Raise InvalidRecordError when different records wait under the same request id."""
     known = shard.machine.waiting.get(str(keep.name))
-    value = None if known is None else shard.kept_at(known.offset)
+    value = None if known is None else shard.read_value_at(known.offset)
     if value is not None:
         await check_same(decode(value).batch, keep.kept.batch, str(keep.name.where))
 
@@ -122,7 +122,7 @@ async def ask_all(
     async with asyncio.TaskGroup() as tasks:
         for number, each in enumerate(requests, 1):
             asked.append(tasks.create_task(_ask(shard, each)))
-            if number % ASKED_AT_ONCE == 0:
+            if number % MAX_REQUESTS_PER_STEP == 0:
                 await yield_to_loop()
     return [each.result() for each in asked]
 
@@ -131,7 +131,7 @@ async def _ask(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay |
     try:
         if isinstance(request, StoreDelay):
             await _check_repeat(shard, request)
-        await shard.ask(request)
+        await shard.call(request)
     except OttlaError as error:
         return error
     return None

@@ -152,7 +152,7 @@ class DelayService:
             [DelayedBatch(batch, partitions, due.wall_ms, due.delay_ms) for batch, partitions, due in delayed],
         )
         try:
-            return await self._leaders.ask_target_once(sent, timeout_s)
+            return await self._leaders.call_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
 

@@ -57,7 +57,7 @@ class EarlierAppends:
         """Return the requests that are committed. Raises OttlaError when that is currently unknown."""
         question = FindAppends(*where, since_ms, array("Q", requests).tobytes())
         try:
-            found = await self._leaders.ask_target_once(question, CALL_S)
+            found = await self._leaders.call_target_once(question, CALL_S)
         except (PeerGoneError, UnknownTopicError) as error:
             raise NotCaughtUpError(f"the leader of {where} does not report what it contains: {error}") from error
         return set(array("Q", found.requests))

@@ -10,7 +10,7 @@ from ottla.clock import Clock
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.delays.delay_leader import ask_all
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
@@ -39,7 +39,7 @@ ASKED_MAX = 10_000
 """The maximum number of requests in one search."""
 MAX_WAIT_S = 2.0
 RETRY_S = 0.1
-AT_ONCE_BYTES = 64 << 10
+MAX_BYTES_PER_STEP = 64 << 10
 """Larger batches are decoded in a thread."""
 
 
@@ -52,7 +52,7 @@ class DeliveryContext:
         self.admin = admin
         self.clock = clock
         self.sendings = asyncio.Semaphore(SENDINGS)
-        self.lines = RepeatedLines(log)
+        self.lines = RateLimitedLogger(log)
 
 
 class PartitionDelivery:
@@ -176,7 +176,7 @@ class PartitionDelivery:
         yield_budget = YieldBudget()
         while len(read) < min(len(self.waiting), SENDING_BATCHES) and size < SENDING_BYTES:
             each = next(islice(self.waiting, len(read), None))
-            value = self._shard.kept_at(each.offset)
+            value = self._shard.read_value_at(each.offset)
             if value is None:
                 # The same request was stored again meanwhile and is due separately.
                 self.waiting.remove(each)
@@ -226,7 +226,7 @@ class PartitionDelivery:
 
 async def _regrouped(name: DelayKey, kept: DelayValue, partitions: int) -> list[tuple[DelayKey, DelayValue]]:
     """Return the batches for the new number of partitions. Empty when all records stay."""
-    if len(kept.batch) <= AT_ONCE_BYTES:
+    if len(kept.batch) <= MAX_BYTES_PER_STEP:
         parts = regrouped(name, kept, partitions)
     else:
         parts = await run_in_cpu_thread(regrouped, name, kept, partitions)

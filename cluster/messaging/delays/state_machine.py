@@ -85,7 +85,7 @@ class DelayStateMachine:
         """Mark batches as finished in the log, and retry until that succeeds."""
         return CoordinatorStep(
             records=[DelayRecord(each, None) for each in names],
-            lost=partial(self._marking_failed, where, names, now.now_ms + FORGET_AGAIN_MS),
+            on_failure=partial(self._marking_failed, where, names, now.now_ms + FORGET_AGAIN_MS),
         )
 
     def _marking_failed(

@@ -235,7 +235,7 @@ class PublishService:
     async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
         """Send the batches once, to the leader known here."""
         try:
-            return await self._leaders.ask_target_once(sent, timeout_s)
+            return await self._leaders.call_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
         except (UnknownTopicError, PeerRequestTooLargeError) as error:

@@ -27,7 +27,7 @@ FREQUENT_MAX = 1000
 RESERVE_MAX, RESERVE_OF_CLIENT = 1000, 10
 """Further lines of these kinds for clients with few waiting lines. A flood of one client cannot hide another."""
 CHANGES_MAX = 20_000
-LINES_AT_ONCE = 200
+MAX_LINES_PER_STEP = 200
 BRIEFLY_S = 1.0
 
 
@@ -131,7 +131,7 @@ class AuditLog:
             self._waiting[AuditKind.DROPPED] += 1
             self._reported_drops = self.counters.dropped
         try:
-            for _ in range(0, len(self._lines), LINES_AT_ONCE):
+            for _ in range(0, len(self._lines), MAX_LINES_PER_STEP):
                 await self._write_oldest(sink)
         except (OSError, OttlaError) as error:
             return error
@@ -140,7 +140,7 @@ class AuditLog:
         return None
 
     async def _write_oldest(self, sink: AuditSink) -> None:
-        oldest = self._lines[:LINES_AT_ONCE]
+        oldest = self._lines[:MAX_LINES_PER_STEP]
         for line in oldest:
             if self._repeatable.get(line.event) is line:
                 del self._repeatable[line.event]

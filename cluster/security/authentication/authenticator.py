@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
 from ottla.clock import Clock
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authentication.checked_logins import CheckedLogin, CheckedLogins
@@ -50,7 +50,7 @@ class NodeLogins:
         self.passwords = PasswordVerifier(self.users)
         self.limiter = LoginLimiter(failures_per_s, clock)
         self.sessions = OpenSessions(clock)
-        self.failure_lines = RepeatedLines(log, LASTING_S)
+        self.failure_lines = RateLimitedLogger(log, LASTING_S)
 
 
 class Authenticator:

@@ -11,7 +11,7 @@ from typing import Protocol, cast
 
 from ottla.certificates.errors import CertificateError
 from ottla.cluster.counters import TlsCounters
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.security.fair_shares import FairShares
@@ -62,7 +62,7 @@ class TlsAcceptor:
         self._waiting = FairShares[TlsConnection]()
         self._spent_s = 0.0
         self._pause: asyncio.TimerHandle | None = None
-        self._lines = RepeatedLines(log, LASTING_S)
+        self._lines = RateLimitedLogger(log, LASTING_S)
 
     def handshake_began(self, connection: "TlsConnection") -> None:
         """Count a new connection, and close another if there are too many."""

@@ -77,7 +77,7 @@ class KafkaOffsetStore:
     async def find_coordinator(self) -> None:
         if self._coordinator < 0:
             node, request = self._rng.choice(list(self._pool.addresses)), FindCoordinatorRequest(key=self._setup.group)
-            found = await self._pool.ask(node, request, FindCoordinatorResponse, 3, TIMEOUT_S)
+            found = await self._pool.call(node, request, FindCoordinatorResponse, 3, TIMEOUT_S)
             check(found.error_code, found.error_message, "FindCoordinator")
             self._coordinator, self._pool.addresses[found.node_id] = found.node_id, address_of(found)
 
@@ -85,7 +85,7 @@ class KafkaOffsetStore:
         topic = offset_fetch.OffsetFetchRequestTopic(name=self._setup.topic, partition_indexes=(0,))
         request = offset_fetch.OffsetFetchRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._pool.ask(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7, TIMEOUT_S)
+            reply = await self._pool.call(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7, TIMEOUT_S)
             check(reply.error_code, None, "OffsetFetch")
             (found,) = reply.topics[0].partitions
             check(found.error_code, None, "OffsetFetch")
@@ -96,7 +96,7 @@ class KafkaOffsetStore:
         topic = offset_commit.OffsetCommitRequestTopic(name=self._setup.topic, partitions=(partition,))
         request = offset_commit.OffsetCommitRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._pool.ask(self._coordinator, request, offset_commit.OffsetCommitResponse, 8, TIMEOUT_S)
+            reply = await self._pool.call(self._coordinator, request, offset_commit.OffsetCommitResponse, 8, TIMEOUT_S)
             check(reply.topics[0].partitions[0].error_code, None, "OffsetCommit")
 
     async def disconnect(self) -> None:

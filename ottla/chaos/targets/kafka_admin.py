@@ -28,14 +28,14 @@ class KafkaTargetAdmin(KafkaConnectionPool):
 
     async def responds(self, node: int) -> bool:
         try:
-            await self.ask(node, MetadataRequest(topics=()), MetadataResponse, 7)
+            await self.call(node, MetadataRequest(topics=()), MetadataResponse, 7)
         except NoBrokerError:
             return False
         return True
 
     async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
         request = MetadataRequest(topics=(MetadataRequestTopic(name=topic),), allow_auto_topic_creation=False)
-        found = await self.ask(node, request, MetadataResponse, 7)
+        found = await self.call(node, request, MetadataResponse, 7)
         return {
             each.partition_index: PartitionLayout(each.leader_id, each.leader_epoch, each.isr_nodes, each.replica_nodes)
             for described in found.topics
@@ -44,7 +44,7 @@ class KafkaTargetAdmin(KafkaConnectionPool):
 
     async def under_replicated_partitions(self) -> set[str]:
         """Return the partitions of all topics that have a replica outside their ISR."""
-        found = await self._ask_any(MetadataRequest(topics=None), MetadataResponse, 7)
+        found = await self._call_any(MetadataRequest(topics=None), MetadataResponse, 7)
         return {
             f"{topic.name}-{each.partition_index}"
             for topic in found.topics
@@ -56,14 +56,14 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         # The controller in Apache Kafka's Metadata response is a random broker.
         log = describe_quorum.TopicData(topic_name="__cluster_metadata", partitions=(describe_quorum.PartitionData(),))
         request = describe_quorum.DescribeQuorumRequest(topics=(log,))
-        found = await self.ask(node, request, describe_quorum.DescribeQuorumResponse, 0)
+        found = await self.call(node, request, describe_quorum.DescribeQuorumResponse, 0)
         check(found.error_code, None, "the metadata quorum")
         quorum = found.topics[0].partitions[0]
         check(quorum.error_code, None, "the metadata quorum")
         return quorum.leader_id, quorum.leader_epoch
 
     async def coordinator(self, node: int, group: str) -> int:
-        found = await self.ask(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
+        found = await self.call(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
         check(found.error_code, found.error_message, f"group {group}")
         return found.node_id
 
@@ -73,17 +73,17 @@ class KafkaTargetAdmin(KafkaConnectionPool):
             name=topic, num_partitions=partitions, replication_factor=replicas, configs=configs
         )
         request = create_topics.CreateTopicsRequest(topics=(new,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._ask_any(request, create_topics.CreateTopicsResponse, 4)).topics
+        (found,) = (await self._call_any(request, create_topics.CreateTopicsResponse, 4)).topics
         check(found.error_code, found.error_message, f"topic {topic}")
 
     async def delete_topic(self, topic: str) -> None:
         request = DeleteTopicsRequest(topic_names=(topic,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._ask_any(request, DeleteTopicsResponse, 3)).responses
+        (found,) = (await self._call_any(request, DeleteTopicsResponse, 3)).responses
         check(found.error_code, None, f"topic {topic}")
 
     async def delete_group(self, group: str) -> None:
         node = await self.coordinator(await self._responding_node(), group)
-        (found,) = (await self.ask(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
+        (found,) = (await self.call(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
         check(found.error_code, None, f"group {group}")
 
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
@@ -91,7 +91,7 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         request = moves.AlterPartitionReassignmentsRequest(
             timeout_ms=CHANGE_TIMEOUT_MS, topics=(moves.ReassignableTopic(name=topic, partitions=(move,)),)
         )
-        found = await self._ask_any(request, moves.AlterPartitionReassignmentsResponse, 0)
+        found = await self._call_any(request, moves.AlterPartitionReassignmentsResponse, 0)
         check(found.error_code, found.error_message, f"{topic}-{partition}")
         moved = found.responses[0].partitions[0]
         check(moved.error_code, moved.error_message, f"{topic}-{partition}")
@@ -102,5 +102,5 @@ class KafkaTargetAdmin(KafkaConnectionPool):
                 return node
         raise NoBrokerError(f"no broker responds at {', '.join(self.addresses.values())}")
 
-    async def _ask_any(self, request: Request, response: type[R], version: int) -> R:
-        return await self.ask(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)
+    async def _call_any(self, request: Request, response: type[R], version: int) -> R:
+        return await self.call(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)

@@ -49,7 +49,7 @@ async def _print_versions(asked: argparse.Namespace) -> None:
     for broker in await _brokers(asked.bootstrap_server):
         address = f"{broker.host}:{broker.port}"
         async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
-            found = await listener.ask(ApiVersionsRequest(), ApiVersionsResponse, 0)
+            found = await listener.call(ApiVersionsRequest(), ApiVersionsResponse, 0)
         ranges = {each.api_key: (each.min_version, each.max_version) for each in found.api_keys}
         lines = [_line(key, ranges.get(key)) for key in sorted(NAMES.keys() | ranges.keys())]
         rack = broker.rack or "null"
@@ -63,7 +63,7 @@ async def _brokers(bootstrap: str) -> list[MetadataResponseBroker]:
     for address in (each.strip() for each in bootstrap.split(",") if each.strip()):
         try:
             async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
-                found = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
+                found = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
                 return sorted(found.brokers, key=lambda each: each.node_id)
         except (OSError, WireError, EOFError, ValueError) as error:
             silent.append(f"{address}: {str(error) or type(error).__name__}")

@@ -42,7 +42,7 @@ async def grpc_listeners(bootstrap: str) -> str:
 
 async def _ask(address: str) -> str:
     async with logged_in(address) as listener:
-        metadata = await listener.ask(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
+        metadata = await listener.call(MetadataRequest(topics=()), MetadataResponse, METADATA_VERSION)
         found = await grpc_address(listener, metadata.brokers)
     if not found:
         raise NoBrokerError(f"{address} is a Kafka broker, not an Ottla node: use Kafka's own tools")

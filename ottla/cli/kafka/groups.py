@@ -213,9 +213,9 @@ def _reset(asked: argparse.Namespace, wanted: Any) -> None:
 
 
 def _requested_reset(asked: argparse.Namespace) -> Any:
-    from ottla.cli.reset_offsets import WantedReset
+    from ottla.cli.reset_offsets import RequestedReset
 
-    return WantedReset.of(
+    return RequestedReset.of(
         group=asked.group,
         topic=asked.topic,
         all_topics=asked.all_topics,

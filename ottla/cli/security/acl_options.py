@@ -67,7 +67,7 @@ def named_resources(topics: Names, groups: Names, ids: Names, *, cluster: bool) 
     ]
 
 
-class WantedAcls(NamedTuple):
+class RequestedAcls(NamedTuple):
     """The options of `add` and `remove`."""
 
     allow: Sequence[str]

@@ -55,7 +55,7 @@ def add(
     """
     resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
     names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
-    acls = options.WantedAcls(*names, prefixed, producer, consumer, handler).to_acls()
+    acls = options.RequestedAcls(*names, prefixed, producer, consumer, handler).to_acls()
     if reason := options.why_never_matching(acls):
         raise typer.BadParameter(reason)
     ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
@@ -90,7 +90,7 @@ def remove(
     """
     resources = options.named_resources(topic, group, transactional_id, cluster=cluster)
     names = allow or (), deny or (), operation or (), resources, host or (), schedule or ()
-    wanted = options.WantedAcls(*names, prefixed, producer, consumer, handler)
+    wanted = options.RequestedAcls(*names, prefixed, producer, consumer, handler)
     if principal and any(wanted):
         raise typer.BadParameter("--principal removes all ACLs of a principal: use --allow or --deny to remove some")
     filters = [pb.Acl(principal=principal)] if principal else wanted.to_acls()

@@ -16,7 +16,7 @@ Call = grpc.aio.StreamStreamCall[pb.StreamFetchRequest, pb.StreamFetchResponse]
 Fetched = Callable[["FetchLink", pb.PartitionFetched, int], None]
 Broken = Callable[["FetchLink", Exception], None]
 
-PARTITIONS_AT_ONCE = 5000
+MAX_PARTITIONS_PER_MESSAGE = 5000
 """Half of a node's limit for one message."""
 
 
@@ -91,8 +91,11 @@ class FetchLink:
 
     def _next_message(self, credit: int) -> pb.StreamFetchRequest:
         """Return the next message, up to a node's limit. Ends old subscriptions before it restarts them."""
-        left, self._unsubscribe = (self._unsubscribe[:PARTITIONS_AT_ONCE], self._unsubscribe[PARTITIONS_AT_ONCE:])
-        room = 0 if self._unsubscribe else PARTITIONS_AT_ONCE
+        left, self._unsubscribe = (
+            self._unsubscribe[:MAX_PARTITIONS_PER_MESSAGE],
+            self._unsubscribe[MAX_PARTITIONS_PER_MESSAGE:],
+        )
+        room = 0 if self._unsubscribe else MAX_PARTITIONS_PER_MESSAGE
         message = pb.StreamFetchRequest(
             subscribe=[self._subscribe.pop(each) for each in list(islice(self._subscribe, room))],
             unsubscribe=left,

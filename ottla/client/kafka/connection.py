@@ -45,7 +45,7 @@ class BrokerConnection:
             # Closing TLS would wait for the broker's confirmation, and the program may end before that.
             self._writer.transport.abort()
 
-    async def ask(self, request: Request, response: type[R], version: int) -> R:
+    async def call(self, request: Request, response: type[R], version: int) -> R:
         """Send a request and return the response. Raises WireError, IncompleteReadError, ConnectionError."""
         self.write_request(request, version)
         await self._writer.drain()
@@ -59,7 +59,7 @@ class BrokerConnection:
         self._writer.write(_LENGTH.pack(len(body)) + body)
 
     async def read_response(self, request: type[Request], response: type[R], version: int) -> R:
-        """Return the response to the oldest unanswered request. Raises as `ask` does."""
+        """Return the response to the oldest unanswered request. Raises as `call` does."""
         flexible = version >= request.FLEXIBLE
         (size,) = _LENGTH.unpack(await self._reader.readexactly(_LENGTH.size))
         if size >> 16 == _TLS_ALERT:

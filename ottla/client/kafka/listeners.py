@@ -34,7 +34,7 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
         for each in brokers
     )
     request = DescribeConfigsRequest(resources=resources)
-    answer = await listener.ask(request, DescribeConfigsResponse, CONFIGS_VERSION)
+    answer = await listener.call(request, DescribeConfigsResponse, CONFIGS_VERSION)
     addresses = {str(each.node_id): address_of(each) for each in brokers}
     for result in answer.results:
         values = {each.name: each.value or "" for each in result.configs}

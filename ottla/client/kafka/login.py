@@ -19,7 +19,7 @@ VERSION = 1
 async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
     """Keep a connection open for a block, with the default client configuration if there is one.
 
-    Raises OSError, TlsError, AuthenticationError, ClientConfigError, and the errors of `BrokerConnection.ask`.
+    Raises OSError, TlsError, AuthenticationError, ClientConfigError, and the errors of `BrokerConnection.call`.
     """
     config = default_config([address])
     credentials = config.credentials() if config else None
@@ -52,14 +52,14 @@ async def _connect(address: str, credentials: ClientCredentials | None) -> Broke
 
 async def _log_in(connection: BrokerConnection, address: str, credentials: ClientCredentials) -> None:
     mechanism = credentials.mechanism
-    offer = await connection.ask(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, VERSION)
+    offer = await connection.call(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, VERSION)
     if offer.error_code:
         offered = ", ".join(offer.mechanisms) or "none"
         raise AuthenticationError(address, f"sasl.mechanism is {mechanism}, but the listener offers {offered}")
 
     async def exchange(message: str) -> str:
         request = SaslAuthenticateRequest(auth_bytes=message.encode())
-        answer = await connection.ask(request, SaslAuthenticateResponse, VERSION)
+        answer = await connection.call(request, SaslAuthenticateResponse, VERSION)
         if answer.error_code:
             raise AuthenticationError(address, answer.error_message or "no reason given")
         return bytes(answer.auth_bytes).decode(errors="replace")

@@ -34,7 +34,7 @@ async def _answers(view: ClusterView, node_id: int) -> bool:
     """Return False if the node is down, or has just started and cannot check a login yet."""
     request = pb.GetMetadataRequest(topics=[""])
     try:
-        await view.ask(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout), node_id=node_id)
+        await view.call(lambda stub, timeout: stub.GetMetadata(request, timeout=timeout), node_id=node_id)
     except NoBrokerError:
         return False
     except (ClientError, grpc.aio.AioRpcError) as error:

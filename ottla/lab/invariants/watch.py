@@ -8,7 +8,7 @@ from itertools import product
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
-from ottla.kraft.metadata.brokers import AT_ONCE
+from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, OffsetReplayInvariant, check_groups
 from ottla.lab.invariants.leases import lease_problems
@@ -132,7 +132,7 @@ class InvariantWatch:
             if broker.image.offset > self._checked_image:
                 self._checked_image = broker.image.offset
                 # The controller removes a fenced broker from many ISRs in several steps.
-                takes_steps = sum(1 for _ in broker.image.partitions()) > AT_ONCE
+                takes_steps = sum(1 for _ in broker.image.partitions()) > MAX_PARTITIONS_PER_STEP
                 check_image(broker.image, unsettled=broker.image.brokers if takes_steps else ())
             broker.driver.on_leadership.add(self._request_sweep)
             broker.driver.on_membership.add(self._request_sweep)

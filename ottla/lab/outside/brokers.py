@@ -76,9 +76,9 @@ class Brokers:
 
     async def metadata_of(self, node_id: int, topics: Sequence[str] | None) -> MetadataResponse:
         """Return the metadata that one broker has. Raises NoBrokerError."""
-        return await self.ask(node_id, _metadata_request(topics), MetadataResponse, METADATA_VERSION)
+        return await self.call(node_id, _metadata_request(topics), MetadataResponse, METADATA_VERSION)
 
-    async def ask(self, node_id: int, request: Request, response: type[R], version: int) -> R:
+    async def call(self, node_id: int, request: Request, response: type[R], version: int) -> R:
         """Send a request to one broker and return its response. Raises NoBrokerError."""
         address = self._addresses.get(node_id)
         if address is None:
@@ -89,7 +89,7 @@ class Brokers:
 async def _ask(address: str, request: Request, response: type[R], version: int) -> R:
     try:
         async with asyncio.timeout(TIMEOUT_S), logged_in(address) as listener:
-            return await listener.ask(request, response, version)
+            return await listener.call(request, response, version)
     except (OSError, EOFError, ValueError, WireError) as error:
         raise NoBrokerError(f"{address}: {str(error) or type(error).__name__}") from error
 

@@ -100,7 +100,7 @@ class OutsideTopics:
         order = (node, *(each for each in replicas if each != node))
         partition = moves.ReassignablePartition(partition_index=where.partition, replicas=order)
         topic = moves.ReassignableTopic(name=where.topic, partitions=(partition,))
-        moved = await self._brokers.ask(
+        moved = await self._brokers.call(
             controller,
             moves.AlterPartitionReassignmentsRequest(topics=(topic,), timeout_ms=int(CHANGE_S * 1000)),
             moves.AlterPartitionReassignmentsResponse,

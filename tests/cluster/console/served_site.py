@@ -149,7 +149,7 @@ class SiteClients:
         client.send_request(method, path, headers or {}, body)
         return client
 
-    async def ask(
+    async def call(
         self, path: str, headers: Mapping[str, str] | None = None, method: str = "GET", body: bytes = b""
     ) -> Received:
         return await (await self.begin(path, headers, method, body)).read_response()

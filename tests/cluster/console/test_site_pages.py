@@ -39,9 +39,9 @@ def test_pages_say_that_the_node_is_starting() -> None:
     async def run() -> None:
         async with starting_node(NodeConfig()) as clients:
             for path in ("/", "/topics/a/messages", "/api/v1/session"):
-                answer = await clients.ask(path)
+                answer = await clients.call(path)
                 assert (answer.status, b"The node is starting" in answer.body) == (503, True)
-            assert (await clients.ask("/lab")).status == 404
+            assert (await clients.call("/lab")).status == 404
 
     asyncio.run(run())
 
@@ -50,8 +50,8 @@ def test_a_disabled_console_has_no_paths() -> None:
     async def run() -> None:
         async with starting_node(NodeConfig(console_enable=False, lab_enable=True)) as clients:
             for path in ("/", "/lab", "/static/app.js", "/api/v1/session", "/api/v1/openapi.json"):
-                assert (await clients.ask(path)).status == 404
-            assert (await clients.ask("/livez")).status == 200
+                assert (await clients.call(path)).status == 404
+            assert (await clients.call("/livez")).status == 200
 
     asyncio.run(run())
 
@@ -59,11 +59,11 @@ def test_a_disabled_console_has_no_paths() -> None:
 def test_files_are_compressed_and_not_sent_twice() -> None:
     async def run() -> None:
         async with starting_node(NodeConfig()) as clients:
-            first = await clients.ask("/static/app.js", {"Accept-Encoding": "gzip"})
+            first = await clients.call("/static/app.js", {"Accept-Encoding": "gzip"})
             assert gzip.decompress(first.body) == (FOLDER / "app.js").read_bytes()
             cached = {"If-None-Match": first.headers["etag"]}
-            assert (await clients.ask("/static/app.js", cached)).status == 304
-            assert (await clients.ask("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
+            assert (await clients.call("/static/app.js", cached)).status == 304
+            assert (await clients.call("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
 
     asyncio.run(run())
 
@@ -97,7 +97,7 @@ def test_a_path_cannot_leave_the_folder() -> None:
     async def run() -> None:
         async with starting_node(NodeConfig()) as clients:
             for name in (*names, "", "ui", "README.md", "app.js/x.js", "app.js%00.js", "a" * 5000 + ".js"):
-                assert (await clients.ask(f"/static/{name}")).status == 404, name
+                assert (await clients.call(f"/static/{name}")).status == 404, name
 
     asyncio.run(run())
 

@@ -39,10 +39,10 @@ CHANGE = b'{"text": "second"}'
 def test_only_programs_and_the_own_pages_may_use_the_api(headers: dict[str, str], status: int) -> None:
     async def run() -> None:
         async with served_site() as (clients, console):
-            read, written = await clients.ask(TEXT, headers), await clients.ask(TEXT, headers | JSON, "PUT", CHANGE)
+            read, written = await clients.call(TEXT, headers), await clients.call(TEXT, headers | JSON, "PUT", CHANGE)
             assert (read.status, written.status) == (status, status)
             assert (console.routes.text == "second") == (status == 200)
-            asking = await clients.ask(TEXT, headers | {"Access-Control-Request-Method": "PUT"}, "OPTIONS")
+            asking = await clients.call(TEXT, headers | {"Access-Control-Request-Method": "PUT"}, "OPTIONS")
             assert not [name for name in read.headers | asking.headers if name.startswith("access-control")]
 
     asyncio.run(run())
@@ -51,15 +51,15 @@ def test_only_programs_and_the_own_pages_may_use_the_api(headers: dict[str, str]
 def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
     async def run() -> None:
         async with served_site() as (clients, console):
-            assert b"must be JSON" in (await clients.ask(TEXT, {"Content-Type": "text/plain"}, "PUT", CHANGE)).body
+            assert b"must be JSON" in (await clients.call(TEXT, {"Content-Type": "text/plain"}, "PUT", CHANGE)).body
             for method, path, most in (("PUT", TEXT, api.BODY_BYTES_MAX), ("POST", "/api/v1/session", 1 << 16)):
-                long = await clients.ask(path, JSON | {"Content-Length": str(most + 1)}, method)
+                long = await clients.call(path, JSON | {"Content-Length": str(most + 1)}, method)
                 assert b"exceeds the maximum" in long.body
             for_the_loop = json.dumps({"text": "a" * operations.NODE_BODY_BYTES_MAX}).encode()
-            assert b"exceeds the maximum" in (await clients.ask(TEXT, JSON, "PUT", for_the_loop)).body
-            assert (await clients.ask(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
+            assert b"exceeds the maximum" in (await clients.call(TEXT, JSON, "PUT", for_the_loop)).body
+            assert (await clients.call(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
             monkeypatch.setattr(peer, "BODY_S", 0.01)
-            assert b"did not arrive" in (await clients.ask(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
+            assert b"did not arrive" in (await clients.call(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
             assert console.routes.text == "first"
 
     asyncio.run(run())
@@ -68,8 +68,8 @@ def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -
 def test_a_read_only_console_refuses_changes() -> None:
     async def run() -> None:
         async with served_site(NodeConfig(console_read_only=True)) as (clients, _):
-            assert (await clients.ask(TEXT, JSON, "PUT", CHANGE)).status == 403
-            assert json.loads((await clients.ask(TEXT)).body) == {"text": "first"}
+            assert (await clients.call(TEXT, JSON, "PUT", CHANGE)).status == 403
+            assert json.loads((await clients.call(TEXT)).body) == {"text": "first"}
 
     asyncio.run(run())
 
@@ -77,9 +77,9 @@ def test_a_read_only_console_refuses_changes() -> None:
 def test_an_open_http_listener_is_no_way_around_the_login_of_grpc() -> None:
     async def run() -> None:
         async with served_site(NodeConfig(listener_security_protocol_map="GRPC:SASL_PLAINTEXT")) as (clients, _):
-            refused = await clients.ask(TEXT)
+            refused = await clients.call(TEXT)
             assert (refused.status, b"add HTTP:SASL_SSL" in refused.body) == (403, True)
-            assert (await clients.ask("/livez")).status == 200
+            assert (await clients.call("/livez")).status == 200
 
     asyncio.run(run())
 
@@ -88,7 +88,7 @@ def test_a_long_response_is_compressed() -> None:
     async def run() -> None:
         async with served_site() as (clients, console):
             console.routes.text = "abc" * 100_000
-            answer = await clients.ask(TEXT, {"Accept-Encoding": "br, gzip"})
+            answer = await clients.call(TEXT, {"Accept-Encoding": "br, gzip"})
             assert json.loads(gzip.decompress(answer.body)) == {"text": console.routes.text}
 
     asyncio.run(run())
@@ -130,7 +130,7 @@ def test_a_client_that_does_not_read_makes_room_for_a_health_check(monkeypatch: 
             while not console.routes.has_ended.is_set():
                 # The connection is refused until the socket of the download is full.
                 with suppress(OSError, h11.RemoteProtocolError):
-                    assert (await clients.ask("/livez")).status == 200
+                    assert (await clients.call("/livez")).status == 200
 
     asyncio.run(run())
 
@@ -145,7 +145,7 @@ def test_health_checks_are_answered_among_thousands_of_connections() -> None:
         async with served_site() as (clients, _):
             for number in range(count):
                 await clients.begin("/api/v1/live" if number % 2 else "/api/v1/stuck")
-            assert (await clients.ask("/livez")).status == 200
-            assert (await clients.ask(TEXT)).status == 429
+            assert (await clients.call("/livez")).status == 200
+            assert (await clients.call(TEXT)).status == 429
 
     asyncio.run(run())

@@ -37,11 +37,11 @@ def test_a_compressed_stream_can_be_read_before_it_ends() -> None:
 def test_an_incomplete_download_does_not_look_complete() -> None:
     async def run() -> None:
         async with served_site() as (clients, _):
-            whole = await clients.ask("/api/v1/file")
+            whole = await clients.call("/api/v1/file")
             assert (whole.body, whole.headers["content-disposition"]) == (b"one", 'attachment; filename="a___b.txt"')
-            assert (await clients.ask("/api/v1/file?text=refuse")).status == 400
+            assert (await clients.call("/api/v1/file?text=refuse")).status == 400
             with pytest.raises(h11.RemoteProtocolError):
-                await clients.ask("/api/v1/file?text=fail")
+                await clients.call("/api/v1/file?text=fail")
 
     asyncio.run(run())
 
@@ -70,7 +70,7 @@ def test_streams_end_when_the_node_stops() -> None:
             await console.calls.end_open_calls()
             name, failure = await stream.next_event()
             assert (name, failure["status"]) == ("failure", 503)
-            assert (await clients.ask("/api/v1/text")).status == 503
+            assert (await clients.call("/api/v1/text")).status == 503
 
     asyncio.run(run())
 
@@ -81,7 +81,7 @@ def test_a_client_gets_a_limited_number_of_streams() -> None:
             for _ in range(api.STREAMS_PER_CLIENT_MAX):
                 assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 200
             assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 429
-            assert (await clients.ask("/api/v1/text")).status == 200
+            assert (await clients.call("/api/v1/text")).status == 200
 
     asyncio.run(run())
 
@@ -101,6 +101,6 @@ def test_live_sends_only_changes_and_a_stuck_path_delays_no_other(monkeypatch: p
                 assert await stream.next_event() == ("", {"path": "/text", "status": 200, "body": {"text": text}})
             stream.writer.close()
             await console.routes.has_ended.wait()
-            assert (await clients.ask("/api/v1/live?" + "path=/text&" * (live.PATHS_MAX + 1))).status == 400
+            assert (await clients.call("/api/v1/live?" + "path=/text&" * (live.PATHS_MAX + 1))).status == 400
 
     asyncio.run(run())

@@ -123,9 +123,9 @@ def on_node(work: Callable[[Node], Awaitable[None]]) -> None:
 
 def test_responses_and_reads_wait_for_the_commit() -> None:
     async def work(node: Node) -> None:
-        assert await node.runtime.shard("a").ask(Add("a")) == 1
+        assert await node.runtime.shard("a").call(Add("a")) == 1
         node.flushes = False
-        asking = asyncio.create_task(node.runtime.shard("a").ask(Add("a")))
+        asking = asyncio.create_task(node.runtime.shard("a").call(Add("a")))
         await asyncio.sleep(LOAD_S)
         assert not asking.done()
         assert node.known("a") == 1
@@ -141,7 +141,7 @@ def test_the_change_of_a_cancelled_caller_is_applied() -> None:
 
     async def work(node: Node) -> None:
         node.flushes = False
-        asking = asyncio.create_task(node.runtime.shard("a").ask(Add("a")))
+        asking = asyncio.create_task(node.runtime.shard("a").call(Add("a")))
         await asyncio.sleep(LOAD_S)
         asking.cancel()
         await asyncio.wait([asking])
@@ -154,11 +154,11 @@ def test_the_change_of_a_cancelled_caller_is_applied() -> None:
 
 def test_the_next_coordinator_resumes_from_the_same_state() -> None:
     async def work(node: Node) -> None:
-        await node.runtime.shard("a").ask(Add("a"))
+        await node.runtime.shard("a").call(Add("a"))
         after = Node(node.partition)
         loading = asyncio.create_task(after.runtime.run_shards())
         await asyncio.sleep(LOAD_S)
-        assert await after.runtime.shard("a").ask(Add("a")) == 2
+        assert await after.runtime.shard("a").call(Add("a")) == 2
         loading.cancel()
 
     on_node(work)
@@ -167,7 +167,7 @@ def test_the_next_coordinator_resumes_from_the_same_state() -> None:
 def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
     async def work(node: Node) -> None:
         node.flushes = False
-        asking = asyncio.create_task(node.runtime.shard("a").ask(Add("a")))
+        asking = asyncio.create_task(node.runtime.shard("a").call(Add("a")))
         await asyncio.sleep(LOAD_S)
         node.runtime.lease_ended()
         with pytest.raises(NotCoordinatorError):
@@ -178,9 +178,9 @@ def test_waiting_requests_are_redirected_when_the_lease_ends() -> None:
 
 def test_deadlines_fire_on_time_and_their_changes_are_persisted() -> None:
     async def work(node: Node) -> None:
-        await node.runtime.shard("a").ask(Add("a"))
+        await node.runtime.shard("a").call(Add("a"))
         await asyncio.sleep(MAX_WAIT_MS / 2000)
-        await node.runtime.shard("a").ask(Add("a"))
+        await node.runtime.shard("a").call(Add("a"))
         await asyncio.sleep(MAX_WAIT_MS / 2000 + 1)
         assert node.known("a") == 2
         await asyncio.sleep(MAX_WAIT_MS / 2000)

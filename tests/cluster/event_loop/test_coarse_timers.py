@@ -14,7 +14,7 @@ class Sleeper:
         self.until_s = until_s
         self._ended = ended
 
-    def time_is_up(self) -> None:
+    def on_timeout(self) -> None:
         self._ended.append((asyncio.get_running_loop().time(), self))
 
 
@@ -63,7 +63,7 @@ def test_a_removed_timer_does_not_fire() -> None:
 
 def test_a_failing_timer_does_not_delay_others() -> None:
     class Fails(Sleeper):
-        def time_is_up(self) -> None:
+        def on_timeout(self) -> None:
             raise ValueError
 
     async def run() -> None:

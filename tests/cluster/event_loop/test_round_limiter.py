@@ -18,7 +18,7 @@ def test_few_tasks_start_per_round_in_arrival_order() -> None:
 
         count()
         for number in range(100):
-            turns.ask(lambda number=number: began.append((rounds, number)))  # type: ignore[misc]
+            turns.call(lambda number=number: began.append((rounds, number)))  # type: ignore[misc]
         for _ in range(100):
             await asyncio.sleep(0)
         return began
@@ -37,7 +37,7 @@ def test_an_uncontended_task_starts_at_once() -> None:
             began += 1
 
         for number in range(3 * A_ROUND):
-            turns.ask(begin)
+            turns.call(begin)
             assert began == number + 1
             await asyncio.sleep(0)
 

@@ -50,7 +50,7 @@ class Controller:
             node_id=1, cluster_id="c", incarnation=UUID(int=1), listeners={}, min_metadata_level=1, max_metadata_level=1
         )
 
-    async def ask(self, request: object, timeout_s: float) -> Reply:
+    async def call(self, request: object, timeout_s: float) -> Reply:
         reply = self.reply
         self.asking += 1
         self.asked_at_once = max(self.asked_at_once, self.asking)

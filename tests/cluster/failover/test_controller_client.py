@@ -63,7 +63,7 @@ class World:
 def test_a_change_returns_when_it_is_visible_locally(leader: int) -> None:
     """A client that has created a topic must find it with its next request."""
     world = World(leader, ControllerAnswer(7, Done()))
-    assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
+    assert simulate(world.client.call(REQUEST, 5.0)) == Done()
     assert world.waited_for == [7]
 
 
@@ -71,14 +71,14 @@ def test_a_change_returns_when_it_is_visible_locally(leader: int) -> None:
 def test_a_controller_error_is_raised_unchanged(leader: int) -> None:
     world = World(leader, ControllerAnswer(7, Refused(refusal=Refusal.of(UnknownTopicError("no t")))))
     with pytest.raises(OttlaError, match="no t") as raised:
-        simulate(world.client.ask(REQUEST, 5.0))
+        simulate(world.client.call(REQUEST, 5.0))
     assert raised.value.code == UnknownTopicError.code
     assert world.asked == 1
 
 
 def test_a_request_is_retried_until_it_is_answered() -> None:
     world = World(2, PeerGoneError("gone"), NotControllerError("not me"), ControllerAnswer(7, Done()))
-    assert simulate(world.client.ask(REQUEST, 5.0)) == Done()
+    assert simulate(world.client.call(REQUEST, 5.0)) == Done()
     assert world.asked == 3
 
 
@@ -87,15 +87,15 @@ def test_a_request_without_retries_is_sent_once(error: OttlaError) -> None:
     """I3: the controller could accept a silently resent proposal that the leader believes was rejected."""
     world = World(2, error, ControllerAnswer(7, Done()))
     with pytest.raises(ControllerUnavailableError):
-        simulate(world.client.ask_once(REQUEST, 5.0))
+        simulate(world.client.call_once(REQUEST, 5.0))
     assert world.asked == 1
-    assert simulate(world.client.ask_once(REQUEST, 5.0)) == Done()
+    assert simulate(world.client.call_once(REQUEST, 5.0)) == Done()
     assert world.asked == 2
 
 
 def test_a_missing_controller_is_reported_in_time() -> None:
     world = World(None)
     with pytest.raises(ControllerUnavailableError, match="within 2 s"):
-        simulate(world.client.ask(REQUEST, 2.0))
+        simulate(world.client.call(REQUEST, 2.0))
     with pytest.raises(ControllerUnavailableError, match="knows no leader"):
-        simulate(world.client.ask_once(REQUEST, 2.0))
+        simulate(world.client.call_once(REQUEST, 2.0))

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 from uuid import UUID
 
 from ottla.cluster.failover.isr_channel import IsrChannel
-from ottla.cluster.replication.isr_proposals import IsrAnswer, WantedIsr
+from ottla.cluster.replication.isr_proposals import IsrAnswer, RequestedIsr
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import IneligibleReplicaError, Refusal
@@ -22,7 +22,7 @@ class Controller:
     def __init__(self) -> None:
         self.asked: list[AlterPartition] = []
 
-    async def ask_once(self, request: object, _timeout_s: float) -> Reply:
+    async def call_once(self, request: object, _timeout_s: float) -> Reply:
         assert isinstance(request, AlterPartition)
         self.asked.append(request)
         refusal = Refusal.of(IneligibleReplicaError("fenced"))
@@ -42,7 +42,7 @@ def test_proposals_and_answers_come_through() -> None:
     me = SimpleNamespace(node_id=1, broker_epoch=11)
     channel = IsrChannel(controller, me, MetadataCache())  # type: ignore[arg-type]
     members = {1: -1, 2: 22}
-    wanted = [WantedIsr(TopicIdPartition(topic_id, 0), 5, 7, members) for topic_id in (GOOD, BAD)]
+    wanted = [RequestedIsr(TopicIdPartition(topic_id, 0), 5, 7, members) for topic_id in (GOOD, BAD)]
 
     async def ask() -> list[IsrAnswer]:
         return await channel.propose(wanted)

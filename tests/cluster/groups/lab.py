@@ -68,8 +68,8 @@ class Lab:
         self.coordinator.replay(step.records)
         for pending_reply, response in step.answers:
             self.tell(pending_reply, response)
-        if step.kept is not None:
-            self.perform(step.kept())
+        if step.on_commit is not None:
+            self.perform(step.on_commit())
 
     def tell(self, pending_reply: int, response: Any) -> None:
         """Record the response to a request."""
@@ -92,8 +92,8 @@ class Lab:
         """Fail a step whose records will not be committed."""
         for pending_reply, _ in step.answers:
             self.tell(pending_reply, error)
-        if step.lost is not None:
-            self.perform(step.lost(error))
+        if step.on_failure is not None:
+            self.perform(step.on_failure(error))
 
     def _ask(self, decide: Any) -> int:
         self._tickets += 1

@@ -63,7 +63,7 @@ class Node:
     async def commit(self, topic: str, offset: int) -> None:
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
         positions = {OffsetPartition(topic, 0): CommittedOffset(offset, -1, "", NOW_MS)}
-        await self.all.shard(G).ask(Commit(request, positions))
+        await self.all.shard(G).call(Commit(request, positions))
 
     def committed(self) -> dict[str, int]:
         found = self.all.shard(G).require_loaded().offsets.of(G)

@@ -51,7 +51,7 @@ class Node:
         asyncio.get_running_loop().call_later(0.001, flush, partition)
 
     async def beat(self, request: ConsumerGroupHeartbeatRequest) -> Any:
-        return await self.shard.ask(ConsumerHeartbeat(request, CALLER, SeesAllTopics()))
+        return await self.shard.call(ConsumerHeartbeat(request, CALLER, SeesAllTopics()))
 
     async def join(self, session_ms: int = SESSION_MS) -> JoinGroupResponse:
         request = JoinGroupRequest(
@@ -61,20 +61,20 @@ class Node:
             protocol_type="consumer",
             protocols=(JoinGroupRequestProtocol(name="range", metadata=b""),),
         )
-        return await self.shard.ask(Join(request, OLD_CLIENT))
+        return await self.shard.call(Join(request, OLD_CLIENT))
 
     async def sync(self, joined: JoinGroupResponse) -> None:
         request = SyncGroupRequest(group_id=G, generation_id=joined.generation_id, member_id=joined.member_id)
-        await self.shard.ask(Sync(request))
+        await self.shard.call(Sync(request))
 
     async def heartbeat(self, joined: JoinGroupResponse) -> None:
         request = HeartbeatRequest(group_id=G, generation_id=joined.generation_id, member_id=joined.member_id)
-        await self.shard.ask(Heartbeat(request))
+        await self.shard.call(Heartbeat(request))
 
     async def commit(self, count: int, metadata: str = "") -> None:
         positions = {OffsetPartition("t", number): CommittedOffset(1, -1, metadata, NOW_MS) for number in range(count)}
         request = OffsetCommitRequest(group_id=G, generation_id_or_member_epoch=-1)
-        await self.shard.ask(Commit(request, positions))
+        await self.shard.call(Commit(request, positions))
 
 
 def on_node(work: Callable[[Node], Awaitable[None]], **settings: Any) -> None:
@@ -139,7 +139,7 @@ def test_offsets_that_exceed_one_batch_can_be_stored_and_deleted() -> None:
         await node.commit(many, "a note" * 10)
         assert len(node.coordinator.offsets.of(G)) == many
         assert (node.partition.log.log_end_offset, node.partition.high_watermark) == (many, many)
-        await node.shard.ask(Delete(G))
+        await node.shard.call(Delete(G))
         assert not node.coordinator.exists(G)
         after = Node(node.partition)
         await after.shard.load(asyncio.Lock())
@@ -161,7 +161,7 @@ def test_a_group_that_does_not_fit_into_one_batch_is_refused_for_good() -> None:
             assignments=(SyncGroupRequestAssignment(member_id=joined.member_id, assignment=bytes(2 * 1024 * 1024)),),
         )
         with pytest.raises(OttlaError) as refused:
-            await node.shard.ask(Sync(request))
+            await node.shard.call(Sync(request))
         assert refused.value.code == ErrorCode.MESSAGE_TOO_LARGE
 
     on_node(work)

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from ottla.cluster.event_loop.round_limiter import A_ROUND
-from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, KEEPALIVES_AT_ONCE, GrpcConsume
+from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, MAX_KEEPALIVES_PER_STEP, GrpcConsume
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
@@ -128,11 +128,11 @@ def test_keepalives_arrive_within_the_promised_interval() -> None:
 
 
 def test_keepalives_that_are_due_together_are_sent_in_batches() -> None:
-    clients = [Client() for _ in range(3 * KEEPALIVES_AT_ONCE)]
+    clients = [Client() for _ in range(3 * MAX_KEEPALIVES_PER_STEP)]
     serve(*clients)
     at_once = Counter(when_s for each in clients for when_s in each.heard_s)
     assert sum(at_once.values()) == 3 * len(clients)
-    assert max(at_once.values()) == KEEPALIVES_AT_ONCE
+    assert max(at_once.values()) == MAX_KEEPALIVES_PER_STEP
 
 
 def test_an_idle_half_closed_stream_ends_without_keepalives() -> None:

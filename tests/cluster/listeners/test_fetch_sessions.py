@@ -12,12 +12,12 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     FetchSessions,
     InvalidFetchSessionEpochError,
     PartitionKey,
+    RequestedPartition,
     SentPartition,
-    WantedPartition,
 )
 from tests.clocks import SetClock
 
-HERE = WantedPartition(0, -1, 1000)
+HERE = RequestedPartition(0, -1, 1000)
 
 
 def key(number: int) -> PartitionKey:

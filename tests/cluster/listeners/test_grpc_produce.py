@@ -7,9 +7,9 @@ import pytest
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
-from ottla.cluster.listeners.grpc.produce import AT_ONCE_RECORDS, GrpcProduce
+from ottla.cluster.listeners.grpc.produce import MAX_RECORDS_PER_STEP, GrpcProduce
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.services.produce import AT_ONCE_PARTITIONS, ProduceService
+from ottla.cluster.services.produce import MAX_PARTITIONS_PER_STEP, ProduceService
 from ottla.cpu_threads import CPU_THREADS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -71,7 +71,7 @@ def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.Monk
         return work(*details)
 
     monkeypatch.setattr("asyncio.to_thread", in_thread)
-    records = [pb.Record(value=b"x")] * (AT_ONCE_RECORDS + 1)
+    records = [pb.Record(value=b"x")] * (MAX_RECORDS_PER_STEP + 1)
     request = pb.ProduceRequest(partitions=[pb.PartitionProduce(topic="t", records=records)])
 
     async def ten() -> None:
@@ -92,7 +92,7 @@ def test_rejecting_thousands_of_partitions_does_not_block_the_loop() -> None:
 
 def test_each_of_many_partitions_gets_its_own_answer() -> None:
     """The partitions are appended in several steps."""
-    count = 2 * AT_ONCE_PARTITIONS + 1
+    count = 2 * MAX_PARTITIONS_PER_STEP + 1
     good, empty = [pb.Record(value=b"x")], pb.ProducerSequence()
     parts = [
         pb.PartitionProduce(topic="t", partition=number, records=good)

@@ -75,7 +75,7 @@ class Client:
         cls.made.append(cls(*await asyncio.open_connection("127.0.0.1", port)))
         return cls.made[-1]
 
-    async def ask(
+    async def call(
         self, body: bytes, headers: Mapping[str, str] = JSON, path: str = PUBLISH, method: str = "POST"
     ) -> Answer:
         self.send(body, headers, path, method)
@@ -124,17 +124,17 @@ def code(answer: Answer) -> tuple[int, str]:
 def test_json_is_answered_by_json_and_protobuf_by_protobuf_over_one_connection() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
-        status, headers, body = await client.ask(HELLO, {**JSON, "Connect-Protocol-Version": "1"})
+        status, headers, body = await client.call(HELLO, {**JSON, "Connect-Protocol-Version": "1"})
         assert (status, headers["content-type"]) == (200, "application/json")
         assert json.loads(body) == {"records": [{"partition": 0, "offset": "0"}]}
         sent = publisher.got[0][1]
-        status, headers, body = await client.ask(sent.SerializeToString(), {"Content-Type": "application/proto"})
+        status, headers, body = await client.call(sent.SerializeToString(), {"Content-Type": "application/proto"})
         assert (status, headers["content-type"]) == (200, "application/proto")
         assert len(pb.PublishResponse.FromString(body).records) == 1
         [(caller, first, max_wait), (_, second, _)] = publisher.got
         assert first == second
         assert (caller.host, caller.listener, max_wait) == ("127.0.0.1", "WEB", None)
-        assert (await client.ask(b"", {}, "/livez", "GET"))[0] == 200
+        assert (await client.call(b"", {}, "/livez", "GET"))[0] == 200
 
     with_listener(use)
 
@@ -160,7 +160,7 @@ def test_a_simple_cross_origin_request_cannot_publish(content_type: str | None) 
         headers = {"Origin": "https://evil.example"}
         if content_type is not None:
             headers["Content-Type"] = content_type
-        status, told, _ = await (await Client.to(port)).ask(HELLO, headers)
+        status, told, _ = await (await Client.to(port)).call(HELLO, headers)
         assert (status, told["accept-post"]) == (415, "application/json, application/proto")
         assert publisher.got == []
 
@@ -176,12 +176,12 @@ def test_a_cors_preflight_gets_no_permission() -> None:
             "Access-Control-Request-Headers": "content-type",
         }
         for method in ("OPTIONS", "GET", "PUT"):
-            status, told, _ = await client.ask(b"", asked, method=method)
+            status, told, _ = await client.call(b"", asked, method=method)
             assert (status, told["allow"]) == (405, "POST")
             assert not [name for name in told if name.startswith("access-control")]
         # DNS rebinding.
         rebound = {**JSON, "Host": "evil.example"}
-        assert (await client.ask(HELLO, rebound))[0] == 421
+        assert (await client.call(HELLO, rebound))[0] == 421
         assert publisher.got == []
 
     with_listener(use)
@@ -207,7 +207,7 @@ def test_errors_use_the_connect_format(
     body: bytes, headers: Mapping[str, str], found: tuple[int, str], said: str
 ) -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
-        answer = await (await Client.to(port)).ask(body, {**JSON, **headers})
+        answer = await (await Client.to(port)).call(body, {**JSON, **headers})
         assert code(answer) == found
         assert said in json.loads(answer[2])["message"]
 
@@ -217,13 +217,13 @@ def test_errors_use_the_connect_format(
 def test_a_refusal_has_the_details_that_grpc_gives() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
-        [info] = json.loads((await client.ask(b'{"topic":"nowhere"}'))[2])["details"]
+        [info] = json.loads((await client.call(b'{"topic":"nowhere"}'))[2])["details"]
         assert info == {
             "type": "google.rpc.ErrorInfo",
             "value": "ChpVTktOT1dOX1RPUElDX09SX1BBUlRJVElPThIFb3R0bGE",
             "debug": {"reason": "UNKNOWN_TOPIC_OR_PARTITION", "domain": "ottla"},
         }
-        late = await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "0"})
+        late = await client.call(HELLO, {**JSON, "Connect-Timeout-Ms": "0"})
         assert json.loads(late[2])["details"][1]["debug"] == {"retryDelay": "0.020s"}
 
     with_listener(use)
@@ -236,7 +236,7 @@ def test_every_call_status_maps_to_an_http_status() -> None:
 
 def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
-        answer = await (await Client.to(port)).ask(b"{}", path="/ottla.v1.MessagingService/Publsh")
+        answer = await (await Client.to(port)).call(b"{}", path="/ottla.v1.MessagingService/Publsh")
         assert code(answer) == (404, "unimplemented")
         assert PUBLISH in json.loads(answer[2])["message"]
 
@@ -245,7 +245,7 @@ def test_the_error_for_an_unknown_method_lists_the_known_ones() -> None:
 
 def test_a_starting_node_sends_callers_elsewhere() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
-        assert code(await (await Client.to(port)).ask(HELLO)) == (503, "unavailable")
+        assert code(await (await Client.to(port)).call(HELLO)) == (503, "unavailable")
 
     with_listener(use, opened=False)
 
@@ -258,8 +258,8 @@ def test_a_stopping_node_answers_waiting_calls() -> None:
         await publisher.wait_for(1)
         await calls.end_connect_calls()
         assert code(await client.answer()) == (503, "unavailable")
-        assert code(await client.ask(HELLO)) == (503, "unavailable")
-        assert (await client.ask(b"", {}, "/livez", "GET"))[0] == 200
+        assert code(await client.call(HELLO)) == (503, "unavailable")
+        assert (await client.call(b"", {}, "/livez", "GET"))[0] == 200
 
     with_listener(use)
 
@@ -267,7 +267,7 @@ def test_a_stopping_node_answers_waiting_calls() -> None:
 def test_the_caller_sets_the_deadline() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
-        await client.ask(HELLO, {**JSON, "Connect-Timeout-Ms": "60000"})
+        await client.call(HELLO, {**JSON, "Connect-Timeout-Ms": "60000"})
         max_wait_s = publisher.got[0][2]
         assert max_wait_s is not None
         assert 0 < max_wait_s <= 60
@@ -353,7 +353,7 @@ def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         told = {**JSON, "Content-Length": str(JSON_BYTES_MAX + 1), "Expect": "100-continue"}
-        answer = await client.ask(b"", told)
+        answer = await client.call(b"", told)
         assert code(answer) == (429, "resource_exhausted")
         assert answer[1]["connection"] == "close"
 
@@ -383,12 +383,12 @@ def test_gzip_is_taken_and_a_bomb_is_not() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
         zipped = {**JSON, "Content-Encoding": "gzip"}
-        assert (await client.ask(gzip.compress(HELLO), zipped))[0] == 200
+        assert (await client.call(gzip.compress(HELLO), zipped))[0] == 200
         assert publisher.got[0][1].records[0].value_text == "hello"
         bomb = gzip.compress(b" " * (JSON_BYTES_MAX + 1))
-        assert code(await client.ask(bomb, zipped)) == (429, "resource_exhausted")
+        assert code(await client.call(bomb, zipped)) == (429, "resource_exhausted")
         for broken in (gzip.compress(HELLO)[:-3], gzip.compress(HELLO) + b"more"):
-            assert code(await client.ask(broken, zipped)) == (400, "invalid_argument")
+            assert code(await client.call(broken, zipped)) == (400, "invalid_argument")
 
     with_listener(use)
 
@@ -402,11 +402,11 @@ def test_bodies_share_a_memory_limit_that_exempts_small_ones(monkeypatch: pytest
         first, second, third = [await Client.to(port) for _ in range(3)]
         first.send(long)
         await publisher.wait_for(1)
-        assert code(await second.ask(long)) == (503, "unavailable")
+        assert code(await second.call(long)) == (503, "unavailable")
         publisher.go_on.set()
-        assert (await third.ask(HELLO))[0] == 200
+        assert (await third.call(HELLO))[0] == 200
         assert (await first.answer())[0] == 200
-        assert (await third.ask(long))[0] == 200
+        assert (await third.call(long))[0] == 200
 
     with_listener(use)
 
@@ -416,7 +416,7 @@ def test_a_slow_sender_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
 
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
-        status, told, _ = await client.ask(HELLO[:5], {**JSON, "Content-Length": "100"})
+        status, told, _ = await client.call(HELLO[:5], {**JSON, "Content-Length": "100"})
         assert (status, told["connection"]) == (400, "close")
         assert publisher.got == []
 
@@ -434,7 +434,7 @@ def test_health_checks_are_answered_while_many_polls_wait(monkeypatch: pytest.Mo
         for each in polls:
             each.send(HELLO)
         await publisher.wait_for(5)
-        assert code(await (await Client.to(port)).ask(HELLO)) == (503, "unavailable")
+        assert code(await (await Client.to(port)).call(HELLO)) == (503, "unavailable")
         slow = [await Client.to(port) for _ in range(10)]
         for each in slow:
             each.send(b"{", {**JSON, "Content-Length": "100"})
@@ -450,10 +450,10 @@ def test_unused_connections_are_evicted_before_used_ones(monkeypatch: pytest.Mon
 
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         regular = await Client.to(port)
-        assert (await regular.ask(HELLO))[0] == 200
+        assert (await regular.call(HELLO))[0] == 200
         silent = [await Client.to(port) for _ in range(10)]
         assert b" 200 OK" in await answers(port, b"GET /livez HTTP/1.0\r\n\r\n")
-        assert (await regular.ask(HELLO))[0] == 200
+        assert (await regular.call(HELLO))[0] == 200
         assert await silent[0].reader.read() == b""
 
     with_listener(use)
@@ -471,10 +471,10 @@ def test_large_messages_are_decoded_and_encoded_off_the_loop(monkeypatch: pytest
 
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)
-        assert (await client.ask(HELLO))[0] == 200
+        assert (await client.call(HELLO))[0] == 200
         assert threads == []
         many = b'{"topic":"a","records":[' + b'{"valueText":"a"},' * 9_000 + b"{}]}"
-        status, _, body = await client.ask(many)
+        status, _, body = await client.call(many)
         assert (status, len(json.loads(body)["records"])) == (200, 9_001)
         assert len(threads) == 2
 

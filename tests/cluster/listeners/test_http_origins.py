@@ -26,18 +26,18 @@ def permissions(headers: Mapping[str, str]) -> dict[str, str]:
 def test_an_allowed_page_may_ask_then_publish_and_read_the_answer(origin: str) -> None:
     async def use(port: int, publisher: Publisher, _calls: object) -> None:
         client = await Client.to(port)
-        status, told, _ = await client.ask(b"", {"Origin": origin, **ASKED}, method="OPTIONS")
+        status, told, _ = await client.call(b"", {"Origin": origin, **ASKED}, method="OPTIONS")
         assert status == 200
         assert told["access-control-allow-origin"] == origin
         assert "POST" in told["access-control-allow-methods"]
         allowed = told["access-control-allow-headers"].lower().split(", ")
         assert set(ASKED["Access-Control-Request-Headers"].split(",")) <= set(allowed)
         assert publisher.got == []
-        status, told, _ = await client.ask(HELLO, {**JSON, "Origin": origin})
+        status, told, _ = await client.call(HELLO, {**JSON, "Origin": origin})
         assert (status, told["vary"]) == (200, "Origin")
         assert permissions(told) == {"access-control-allow-origin": origin}
         # A page must be able to read why its call was refused, too.
-        status, told, _ = await client.ask(b'{"topic":"nowhere"}', {**JSON, "Origin": origin})
+        status, told, _ = await client.call(b'{"topic":"nowhere"}', {**JSON, "Origin": origin})
         assert (status, told["access-control-allow-origin"]) == (404, origin)
 
     with_listener(use, origins=ORIGINS)
@@ -58,9 +58,9 @@ def test_an_allowed_page_may_ask_then_publish_and_read_the_answer(origin: str) -
 def test_other_pages_get_no_permission(origin: str) -> None:
     async def use(port: int, _publisher: Publisher, _calls: object) -> None:
         client = await Client.to(port)
-        status, told, _ = await client.ask(b"", {"Origin": origin, **ASKED}, method="OPTIONS")
+        status, told, _ = await client.call(b"", {"Origin": origin, **ASKED}, method="OPTIONS")
         assert (status, told["vary"], permissions(told)) == (405, "Origin", {})
-        status, told, _ = await client.ask(b"", {"Origin": origin}, "/livez", "GET")
+        status, told, _ = await client.call(b"", {"Origin": origin}, "/livez", "GET")
         assert (status, told["vary"], permissions(told)) == (200, "Origin", {})
 
     with_listener(use, origins=ORIGINS)
@@ -69,7 +69,7 @@ def test_other_pages_get_no_permission(origin: str) -> None:
 def test_an_allowed_page_cannot_call_by_a_name_that_is_not_the_nodes() -> None:
     async def use(port: int, _publisher: Publisher, _calls: object) -> None:
         headers = {"Origin": SHOP, "Host": "evil.example", **ASKED}
-        status, told, _ = await (await Client.to(port)).ask(b"", headers, PUBLISH, "OPTIONS")
+        status, told, _ = await (await Client.to(port)).call(b"", headers, PUBLISH, "OPTIONS")
         assert status == 421
         assert "access-control-allow-methods" not in told
 

@@ -31,7 +31,7 @@ class Consumer:
         self._reader, self._writer = reader, writer
         self._number = 0
 
-    def ask(
+    def call(
         self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
     ) -> None:
         """Send a fetch request without waiting for the response."""
@@ -58,7 +58,7 @@ class Consumer:
         self, offset: int = 0, wait_ms: int = SOON_MS, *, session: tuple[int, int] = (0, -1), named: bool = True
     ) -> FetchResponse:
         """Send a fetch request and wait for the response."""
-        self.ask(offset, wait_ms, session=session, named=named)
+        self.call(offset, wait_ms, session=session, named=named)
         return await self.answer()
 
 
@@ -125,7 +125,7 @@ def test_a_record_that_comes_while_a_poll_waits_ends_the_wait() -> None:
     async def use(consumer: Consumer, looks: Looks) -> None:
         await consumer.poll(1)
         looks.wait_long()
-        consumer.ask(1)
+        consumer.call(1)
         await until_it_waits(partition)
         assert looks.count == 1
         append(partition, b"news")
@@ -140,7 +140,7 @@ def test_a_record_that_comes_while_a_poll_waits_ends_the_wait() -> None:
 def test_a_poll_that_ended_early_is_not_answered_again_at_its_timeout() -> None:
     async def use(consumer: Consumer, _looks: Looks) -> None:
         await consumer.poll(1, 50)
-        consumer.ask(1, 50)
+        consumer.call(1, 50)
         await until_it_waits(partition)
         append(partition, b"news")
         assert records(await consumer.answer())
@@ -180,7 +180,7 @@ def test_a_lost_leadership_is_told_before_and_during_the_wait() -> None:
         lead(partition, 3, isr=(1,), min_isr=1)
         await consumer.poll(1)
         looks.wait_long()
-        consumer.ask(1)
+        consumer.call(1)
         await until_it_waits(partition)
         partition.become_follower(2, 4)
         assert error(await consumer.answer()) == ErrorCode.NOT_LEADER_OR_FOLLOWER
@@ -255,7 +255,7 @@ def test_a_request_behind_a_poll_is_answered_after_it() -> None:
         async with connected(listener) as (reader, writer):
             consumer = Consumer(reader, writer)
             await consumer.poll(1)
-            consumer.ask(1, 1)
+            consumer.call(1, 1)
             writer.write(heartbeat(77))
             assert [number for number, _ in await answers(reader, 2)] == [2, 77]
 
@@ -273,7 +273,7 @@ def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
                 assert connection.quiet is not None
                 connection.quiet.wait_s = LONG_S
             for each in many:
-                each.ask(1)
+                each.call(1)
             while len(partition.on_commit) < len(many):  # noqa: ASYNC110 - nothing tells it
                 await asyncio.sleep(0)
             looks = Looks(listener)

@@ -97,7 +97,7 @@ class ListenerUnderTest:
     def shards(self) -> list["ListenerUnderTest | EndedShard"]:
         return [EndedShard(), self] if self.ended else [self]
 
-    async def ask(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
+    async def call(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
         self.require_loaded()
         pending_reply = self.harness.pending_reply()
         step: Any = request.decide(self.harness.coordinator, pending_reply, self.harness.clock)

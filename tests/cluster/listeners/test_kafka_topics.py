@@ -52,6 +52,6 @@ def test_a_reassignment_can_forbid_a_change_of_the_replication_factor() -> None:
             for replicas, code in (((1,), ErrorCode.NONE), ((1, 2), ErrorCode.INVALID_REPLICATION_FACTOR)):
                 topic = ReassignableTopic(name="orders", partitions=(ReassignablePartition(replicas=replicas),))
                 request = AlterPartitionReassignmentsRequest(topics=(topic,), allow_replication_factor_change=False)
-                assert (await node.ask(request)).responses[0].partitions[0].error_code == code
+                assert (await node.call(request)).responses[0].partitions[0].error_code == code
 
     simulate(run())

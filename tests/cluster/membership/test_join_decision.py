@@ -4,7 +4,7 @@ from collections.abc import Mapping
 
 import pytest
 
-from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, KeepAsking, NodeIntroduction, next_step
+from ottla.cluster.membership.join_decision import FormCluster, JoinCluster, NodeIntroduction, RetryJoin, next_step
 
 
 def new(node_id: int, *voters: int, cluster_id: str = "") -> NodeIntroduction:
@@ -21,13 +21,13 @@ def heard(*answers: NodeIntroduction) -> Mapping[int, NodeIntroduction]:
 
 def test_the_lowest_node_bootstraps_when_all_are_new_and_have_the_same_list() -> None:
     assert next_step(new(1), heard(new(2), new(3, 3, 2, 1))) == FormCluster()
-    assert isinstance(next_step(new(2), heard(new(1), new(3))), KeepAsking)
+    assert isinstance(next_step(new(2), heard(new(1), new(3))), RetryJoin)
     assert next_step(new(7, 7), heard()) == FormCluster()
 
 
 def test_no_node_bootstraps_until_all_have_answered() -> None:
     step = next_step(new(1), heard(new(2)))
-    assert isinstance(step, KeepAsking)
+    assert isinstance(step, RetryJoin)
     assert "waits for node 3" in step.reason
     assert "Start node 3" in step.reason
 
@@ -39,8 +39,8 @@ def test_a_node_joins_a_cluster_that_it_discovers() -> None:
 
 
 def test_an_answer_of_another_node_at_that_address_counts_for_nothing() -> None:
-    assert isinstance(next_step(new(1), {2: new(2), 3: new(2)}), KeepAsking)
-    assert isinstance(next_step(new(1), {2: new(2), 3: member(4)}), KeepAsking)
+    assert isinstance(next_step(new(1), {2: new(2), 3: new(2)}), RetryJoin)
+    assert isinstance(next_step(new(1), {2: new(2), 3: member(4)}), RetryJoin)
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_an_answer_of_another_node_at_that_address_counts_for_nothing() -> None:
 )
 def test_a_waiting_node_reports_why(own: NodeIntroduction, answers: tuple[NodeIntroduction, ...], told: str) -> None:
     step = next_step(own, heard(*answers))
-    assert isinstance(step, KeepAsking)
+    assert isinstance(step, RetryJoin)
     assert told in step.reason
 
 

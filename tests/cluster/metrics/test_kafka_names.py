@@ -10,7 +10,7 @@ from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.cluster_facts import ClusterFacts
 from ottla.cluster.metrics.exposition import render
 from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI, MetricSpelling
-from ottla.cluster.metrics.node_facts import NodeFacts, QuorumFacts, ReplicaCounts, ReplicaFacts
+from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
 from ottla.cluster.metrics.process import ProcessFacts
 from ottla.histogram import Durations
 from ottla.kraft.metadata.image import EMPTY_IMAGE
@@ -19,13 +19,13 @@ from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import RaftStatus
 
 
-def facts(*, is_controller: bool = False) -> NodeFacts:
+def facts(*, is_controller: bool = False) -> NodeSnapshot:
     """Return the facts of a node that leads one of its two partitions, which is under-replicated."""
     counted, took = TopicCounters(), Durations()
     counted.records_in = 7
     took.add(10**6)
     members = (Member(1, "a:1"), Member(2, "b:1"))
-    return NodeFacts(
+    return NodeSnapshot(
         node_id=1,
         image=EMPTY_IMAGE,
         ready=True,
@@ -53,7 +53,7 @@ def facts(*, is_controller: bool = False) -> NodeFacts:
     )
 
 
-def text(found: NodeFacts, spelling: MetricSpelling) -> str:
+def text(found: NodeSnapshot, spelling: MetricSpelling) -> str:
     async def run() -> bytes:
         families = await kafka_names.families(found, spelling)
         return b"".join(await render(families, openmetrics=False))
@@ -125,7 +125,7 @@ def test_every_node_has_the_figures_that_alerts_ask_for(is_controller: bool) -> 
 def test_redpandas_names_of_the_cluster_come_from_its_controller() -> None:
     nothing = ClusterFacts(EMPTY_IMAGE, {}, [])
 
-    def names(found: NodeFacts) -> set[str]:
+    def names(found: NodeSnapshot) -> set[str]:
         return {each.name for each in asyncio.run(redpanda_names.families(found, nothing))}
 
     controllers = names(facts(is_controller=True))

@@ -60,9 +60,9 @@ def endpoint(wires: Wires) -> RpcEndpoint[int, int]:
 
 @pytest.mark.parametrize("node_id", [1, 2])
 def test_every_node_answers_and_refuses_alike(endpoint: RpcEndpoint[int, int], node_id: int) -> None:
-    assert simulate(endpoint.ask(node_id, 6, 1.0)) == 3
+    assert simulate(endpoint.call(node_id, 6, 1.0)) == 3
     with pytest.raises(OttlaError, match="7 is odd") as refusal:
-        simulate(endpoint.ask(node_id, 7, 1.0))
+        simulate(endpoint.call(node_id, 7, 1.0))
     assert refusal.value.code == NotCaughtUpError("").code != ErrorCode.NONE
     assert refusal.value.retriable
 
@@ -70,13 +70,13 @@ def test_every_node_answers_and_refuses_alike(endpoint: RpcEndpoint[int, int], n
 def test_an_unreachable_node_counts_as_gone(wires: Wires, endpoint: RpcEndpoint[int, int]) -> None:
     for node_id, reason in ((-1, "no leader"), (3, "no address")):
         with pytest.raises(PeerGoneError, match=reason):
-            simulate(endpoint.ask(node_id, 6, 1.0))
+            simulate(endpoint.call(node_id, 6, 1.0))
     wires.garbles = True
     with pytest.raises(PeerGoneError, match="invalid reply"):
-        simulate(endpoint.ask(2, 6, 1.0))
+        simulate(endpoint.call(2, 6, 1.0))
     wires.refuses = True
     with pytest.raises(PeerGoneError, match="another cluster"):
-        simulate(endpoint.ask(2, 6, 1.0))
+        simulate(endpoint.call(2, 6, 1.0))
 
 
 def test_an_invalid_request_is_refused(endpoint: RpcEndpoint[int, int]) -> None:
@@ -104,7 +104,7 @@ def test_a_request_is_sent_until_its_target_answers(wires: Wires) -> None:
     network: Any = wires
     for nodes in ((-1, 3, 2), (3, 1)):
         targets = Targets(*nodes)
-        assert simulate(PeerRpc(1, network, network).register(HALVE, Halving(), targets).ask_target(6, 1.0)) == 3
+        assert simulate(PeerRpc(1, network, network).register(HALVE, Halving(), targets).call_target(6, 1.0)) == 3
         assert targets.nodes == [nodes[-1]]
 
 
@@ -112,7 +112,7 @@ def test_a_request_without_an_answer_says_what_was_missing(wires: Wires) -> None
     network: Any = wires
     endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), Targets(3))
     with pytest.raises(PeerGoneError, match=r"the node that halves 6 .* within 1 s: node 3 has no address"):
-        simulate(endpoint.ask_target(6, 1.0))
+        simulate(endpoint.call_target(6, 1.0))
 
 
 class SlowTarget(Targets):
@@ -127,7 +127,7 @@ def test_a_target_may_be_found_slowly(wires: Wires) -> None:
     """The first consumer creates `__consumer_offsets`. At the start of a cluster this takes longer than an attempt."""
     network: Any = wires
     endpoint = PeerRpc(1, network, network).register(HALVE, Halving(), SlowTarget(1))
-    assert simulate(endpoint.ask_target(6, 10.0, attempt_s=1.0)) == 3
+    assert simulate(endpoint.call_target(6, 10.0, attempt_s=1.0)) == 3
 
 
 class Sleeping:
@@ -142,4 +142,4 @@ class Sleeping:
 def test_an_attempt_that_takes_too_long_is_repeated(wires: Wires) -> None:
     network: Any = wires
     endpoint = PeerRpc(1, network, network).register(HALVE, Sleeping(), Targets(1, 2))
-    assert simulate(endpoint.ask_target(6, 5.0, attempt_s=1.0)) == 3
+    assert simulate(endpoint.call_target(6, 5.0, attempt_s=1.0)) == 3

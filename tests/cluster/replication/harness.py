@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 from ottla.cluster.counters import IsrChanges
 from ottla.cluster.peers.network import Peer, PeerStream
 from ottla.cluster.replication.frames import FollowerFrame, decode_follower_frame
-from ottla.cluster.replication.isr_proposals import IsrAnswer, WantedIsr
+from ottla.cluster.replication.isr_proposals import IsrAnswer, RequestedIsr
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.metadata.image import PartitionRegistration
@@ -29,7 +29,7 @@ class Harness:
     def __init__(self, directory: LogDirectory) -> None:
         self.directory = directory
         self.streams: dict[int, Pipe] = {}
-        self.proposed: list[WantedIsr] = []
+        self.proposed: list[RequestedIsr] = []
         self.logs_lost = 0
         self.node_id = 1
         self.broker_epoch = 10
@@ -65,7 +65,7 @@ class Harness:
     def eligible(self, node_id: int, _broker_epoch: int) -> bool:
         return node_id not in self.unfit
 
-    async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
+    async def propose(self, proposals: list[RequestedIsr]) -> list[IsrAnswer]:
         self.proposed += proposals
         return []
 

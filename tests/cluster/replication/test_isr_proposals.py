@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ottla.cluster.replication.isr_proposals import REST_S, IsrAnswer, IsrProposals, WantedIsr
+from ottla.cluster.replication.isr_proposals import REST_S, IsrAnswer, IsrProposals, RequestedIsr
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
@@ -20,12 +20,12 @@ class Controller:
 
     def __init__(self, *answers: Answer) -> None:
         self.answers = list(answers)
-        self.asked: list[WantedIsr] = []
+        self.asked: list[RequestedIsr] = []
 
     def eligible(self, _node_id: int, broker_epoch: int) -> bool:
         return broker_epoch == 20
 
-    async def propose(self, proposals: list[WantedIsr]) -> list[IsrAnswer]:
+    async def propose(self, proposals: list[RequestedIsr]) -> list[IsrAnswer]:
         await asyncio.sleep(0.001)
         self.asked += proposals
         answer = self.answers.pop(0) if self.answers else ErrorCode.NONE

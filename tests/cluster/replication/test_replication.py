@@ -16,7 +16,7 @@ from ottla.cluster.replication.replica_fetcher import ReplicaFetcher, _common_en
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_truncation import CutFacts
+from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import Led, Pipe, append, disk, flush, lead, pipes, quota, replica
@@ -419,11 +419,11 @@ def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pyte
 
 def test_a_slow_truncation_does_not_block_other_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     """The truncation must first rebuild the producer state, which can mean reading a gigabyte of records."""
-    may_cut, facts_for_truncation = asyncio.Event(), PartitionLog.facts_for_truncation
+    may_cut, plan_truncation = asyncio.Event(), PartitionLog.plan_truncation
 
-    async def slowly(log: PartitionLog, offset: int) -> CutFacts | None:
+    async def slowly(log: PartitionLog, offset: int) -> TruncationPlan | None:
         await may_cut.wait()
-        return await facts_for_truncation(log, offset)
+        return await plan_truncation(log, offset)
 
     async def run() -> None:
         leaders, followers = ([replica(node, index) for index in range(2)] for node in (1, 2))
@@ -443,7 +443,7 @@ def test_a_slow_truncation_does_not_block_other_partitions(monkeypatch: pytest.M
 
         await pair.run(work)
 
-    monkeypatch.setattr(PartitionLog, "facts_for_truncation", slowly)
+    monkeypatch.setattr(PartitionLog, "plan_truncation", slowly)
     simulate(run())
 
 

@@ -27,7 +27,7 @@ class Controller:
     def __init__(self) -> None:
         self.blocks = 0
 
-    async def ask(self, request: object, _timeout_s: float) -> Reply:
+    async def call(self, request: object, _timeout_s: float) -> Reply:
         assert request == AllocateProducerIds(node_id=1, broker_epoch=5)
         first_id = self.blocks * COUNT
         self.blocks += 1

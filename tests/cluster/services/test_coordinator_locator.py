@@ -28,11 +28,11 @@ class Controller:
         self._lab = lab
         self._left = comes_at
 
-    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+    async def call(self, request: ControllerRequest, _timeout_s: float) -> Reply:
         self._left -= 1
         if self._left == 0:
             self._lab.start(3)
-        return self._lab.ask(request, TopicsCreated)
+        return self._lab.call(request, TopicsCreated)
 
 
 class NobodyIsSuspected(LeaderLiveness):

@@ -52,7 +52,7 @@ class Node:
     def require_loaded(self) -> Coordinator:
         return self.harness.coordinator
 
-    async def ask(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
+    async def call(self, request: CoordinatorRequest[Coordinator, Any]) -> Any:
         if len(self.steps) == self._ends_after:
             raise NotCoordinatorError("another node has the group now")
         pending_reply = self.harness.pending_reply()

@@ -22,7 +22,7 @@ class Controller:
     def __init__(self) -> None:
         self.asked: list[int] = []
 
-    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+    async def call(self, request: ControllerRequest, _timeout_s: float) -> Reply:
         if not isinstance(request, CreateTopics):
             self.asked.append(1)
             return Done()
@@ -62,9 +62,9 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
     asked_at: list[int] = []
 
     class NotesTurns(Controller):
-        async def ask(self, request: ControllerRequest, timeout_s: float) -> Reply:
+        async def call(self, request: ControllerRequest, timeout_s: float) -> Reply:
             asked_at.append(turns)
-            return await super().ask(request, timeout_s)
+            return await super().call(request, timeout_s)
 
     async def somebody_else() -> None:
         nonlocal turns

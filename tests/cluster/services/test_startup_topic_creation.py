@@ -20,14 +20,14 @@ class Cluster:
         self.lab = Lab(brokers)
         self.asked: list[list[str]] = []
 
-    async def ask(self, request: ControllerRequest, _timeout_s: float) -> Reply:
+    async def call(self, request: ControllerRequest, _timeout_s: float) -> Reply:
         assert isinstance(request, CreateTopics)
         self.asked.append([each.name for each in request.topics])
-        return self.lab.ask(request, TopicsCreated)
+        return self.lab.call(request, TopicsCreated)
 
     async def create(self, *wanted: NewTopic) -> tuple[CreatedTopic, ...]:
         early = StartupTopicCreation(self, VOTERS, self.lab)  # type: ignore[arg-type]
-        reply = await early.ask(CreateTopics(topics=wanted), 60.0)
+        reply = await early.call(CreateTopics(topics=wanted), 60.0)
         assert isinstance(reply, TopicsCreated)
         return reply.topics
 

@@ -29,7 +29,7 @@ from tests.fuzz.grpc_listener.node import running
 from tests.fuzz.grpc_listener.values import PARTITIONS, STEADY
 from tests.fuzz.grpc_listener.witness import Witness
 
-AT_ONCE = 32
+MAX_CONCURRENT_REQUESTS = 32
 OVER_A_SOCKET = 50
 """One in this many inputs is sent over a socket."""
 LOOK_EVERY_S = 2.0
@@ -51,7 +51,7 @@ class RandomCalls:
         async with grpc.aio.insecure_channel(address) as channel:
             outside = Outsider(channel)
             async with asyncio.TaskGroup() as tasks:
-                for number in range(AT_ONCE):
+                for number in range(MAX_CONCURRENT_REQUESTS):
                     tasks.create_task(self._work(inside, outside), name=f"{OWN} {number}")
 
     async def _work(self, inside: Caller, outside: Caller) -> None:

@@ -36,7 +36,7 @@ class OperationsClient:
         self.login = "Basic " + b64encode(f"{user}:{password}".encode()).decode() if user else ""
         self._tls = ssl.create_default_context(cafile=cluster.security.ca)
 
-    def ask(self, method: str, path: str, **body: Any) -> OperationAnswer:
+    def call(self, method: str, path: str, **body: Any) -> OperationAnswer:
         return self.ask_listener(method, f"/api/v1{path}", body)
 
     def ask_listener(self, method: str, path: str, body: object = None) -> OperationAnswer:
@@ -61,13 +61,13 @@ class OperationsClient:
             return [json.loads(each.removeprefix(b"data: ")) for each in islice(lines, count)]
 
     def do(self, method: str, path: str, **body: Any) -> Any:
-        answer = self.ask(method, path, **body)
+        answer = self.call(method, path, **body)
         assert answer.status == 200, answer.body
         return answer.body
 
     def get_when(self, path: str, holds: Callable[[Any], object]) -> Any:
         wait = ConditionWait(f"GET {path} has the expected content", LIMIT_S)
-        while (answer := self.ask("GET", path)).status != 200 or not holds(answer.body):
+        while (answer := self.call("GET", path)).status != 200 or not holds(answer.body):
             wait.record_obstacle(str(answer.body))
             time.sleep(wait.pause_s)
         return answer.body

@@ -65,7 +65,7 @@ class SecureConsole:
             client.request(method, path, text, {"Content-Type": "application/json", **headers})
             yield client.getresponse()
 
-    def ask(self, node_id: int, method: str, path: str, headers: Mapping[str, str], body: object = None) -> ApiAnswer:
+    def call(self, node_id: int, method: str, path: str, headers: Mapping[str, str], body: object = None) -> ApiAnswer:
         """Send a request. For a stream, return the first event that is not a tick; a failure has its own status."""
         with self.opened(node_id, method, path, headers, body) as response:
             if response.headers["Content-Type"] == "text/event-stream":
@@ -78,14 +78,14 @@ class SecureConsole:
         self, status: int, node_id: int, method: str, path: str, headers: Mapping[str, str], body: object = None
     ) -> ApiAnswer:
         wait = ConditionWait(f"node {node_id} answers {method} {path} with {status}", LIMIT_S)
-        while (answer := self.ask(node_id, method, path, headers, body)).status != status:
+        while (answer := self.call(node_id, method, path, headers, body)).status != status:
             wait.record_obstacle(str(answer.body))
             time.sleep(wait.pause_s)
         return answer
 
     def log_in(self, user: str, node_id: int = 1, password: str = PASSWORD) -> dict[str, str]:
         """Return the header with the cookie."""
-        answer = self.ask(node_id, "POST", "/api/v1/session", {}, {"user": user, "password": password})
+        answer = self.call(node_id, "POST", "/api/v1/session", {}, {"user": user, "password": password})
         return {"Cookie": answer.headers["Set-Cookie"].partition(";")[0]}
 
 

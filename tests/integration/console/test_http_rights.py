@@ -102,7 +102,10 @@ def statuses_except(refusal: int, answers: Mapping[str, OperationAnswer]) -> dic
 def test_only_probes_and_the_consoles_files_need_no_login(admin: OperationsClient) -> None:
     stranger = OperationsClient(admin.cluster, "", "")
     answers = ask_api(stranger, NAMES) | ask_pages_and_calls(admin, stranger, NAMES)
-    answers |= {LIVE: stranger.ask("GET", "/live?path=/topics"), LOGIN: stranger.ask("POST", "/session", user="admin")}
+    answers |= {
+        LIVE: stranger.call("GET", "/live?path=/topics"),
+        LOGIN: stranger.call("POST", "/session", user="admin"),
+    }
     assert statuses_except(401, answers) == {"/livez": 200, "/readyz": 200}
     (page,) = {stranger.ask_listener("GET", each) for each in ("/topics/payroll", "/topics/absent")}
     assert page.status == stranger.ask_listener("GET", "/").status == 200
@@ -165,7 +168,7 @@ def test_the_mutation_rate_limits_the_console_of_its_user(admin: OperationsClien
     with Admin(admin.cluster.admin_access()) as client:
         client.alter_client_quotas({"user": "maker"}, set_={"controller_mutation_rate": 0.001})
     maker = new_user(admin, "maker", {TOPIC: ["create"]})
-    answers = [it.ask("POST", "/topics", topic=name) for it, name in ((maker, "one"), (maker, "two"), (admin, "two"))]
+    answers = [it.call("POST", "/topics", topic=name) for it, name in ((maker, "one"), (maker, "two"), (admin, "two"))]
     assert [each.status for each in answers] == [200, 429, 200], answers
 
 

@@ -55,7 +55,7 @@ def test_invalid_requests_change_nothing(api: OperationsClient) -> None:
         (404, "GET", "/groups/missing/dead-letters/0", {}),
     ]
     for status, method, path, body in cases:
-        answer = api.ask(method, path, **body)
+        answer = api.call(method, path, **body)
         assert answer.status == status, (path, body, answer.body)
     assert api.do("GET", "/groups/missing/reset-plan?to=earliest&topic=kept")["offsets"][0]["offset"] == 0
     refusal = api.do("POST", "/topics/kept/reassignments", moves=[{"partition": 0, "replicas": [9]}])
@@ -91,7 +91,7 @@ def test_dead_letters_are_paged_and_redriven_in_order(api: OperationsClient, tmp
         second = api.do("GET", f"{base}?start={first['next_start']}")
         assert [each["number"] for each in first["rows"] + second["rows"]] == list(range(230))
         assert (len(first["rows"]), second["next_start"]) == (200, None)
-        assert api.ask("POST", "/groups/billing/offsets", offsets=[]).status == 400, "the group has a member"
+        assert api.call("POST", "/groups/billing/offsets", offsets=[]).status == 400, "the group has a member"
         app.repair()
         assert api.do("POST", f"{base}/redrive", key="a")[-1] == {"done": 115, "total": 115}
         app.wait_until_handled(list(range(0, 230, 2)))
@@ -124,7 +124,7 @@ def test_masked_values_are_not_shown_searched_or_edited(api: OperationsClient, f
         assert api.do("GET", f"{path}?exception=error")["matching"] == 1
         assert api.do("GET", f"{path}?exception={CARD[:6]}")["matching"] == 0
     assert api.do("POST", "/groups/bank/dead-letters/redrive", exception=CARD[:6])[-1]["total"] == 0
-    assert api.ask("POST", "/groups/bank/dead-letters/0/value", value='{"card": "***"}').status == 400
+    assert api.call("POST", "/groups/bank/dead-letters/0/value", value='{"card": "***"}').status == 400
 
 
 @pytest.fixture(scope="module")
@@ -145,7 +145,7 @@ def add_watcher(api: OperationsClient, user: str) -> OperationsClient:
 
 def test_a_user_gets_nothing_that_was_read_for_another(watcher: OperationsClient, failed_cards: list[str]) -> None:
     for path in failed_cards:
-        text = json.dumps(watcher.ask("GET", path).body)
+        text = json.dumps(watcher.call("GET", path).body)
         assert "ValueError" not in text, path
         assert "ConnectionError" not in text, path
     assert watcher.do("GET", "/dead-letters")["coverage"]["problems"]
@@ -155,7 +155,7 @@ def test_a_user_gets_nothing_that_was_read_for_another(watcher: OperationsClient
         ("POST", "/groups/bank/dead-letters/discard"),
         ("POST", "/groups/bank/retries/give-up"),
     ]:
-        assert watcher.ask(method, path).status == 403, path
+        assert watcher.call(method, path).status == 403, path
 
 
 @pytest.mark.needs("chromium")

@@ -50,13 +50,13 @@ def admin_password(console: SecureConsole) -> str:
 
 
 def test_the_api_needs_a_login_and_pages_do_not(console: SecureConsole) -> None:
-    refused = console.ask(1, "GET", SESSION, {})
+    refused = console.call(1, "GET", SESSION, {})
     assert (refused.status, "WWW-Authenticate" in refused.headers) == (401, False)
-    assert console.ask(1, "POST", SESSION, {}, {"user": "anna", "password": "wrong"}).status == 401
+    assert console.call(1, "POST", SESSION, {}, {"user": "anna", "password": "wrong"}).status == 401
     basic = {"Authorization": f"Basic {b64encode(f'anna:{PASSWORD}'.encode()).decode()}"}
-    session = console.ask(1, "GET", SESSION, basic).body
+    session = console.call(1, "GET", SESSION, basic).body
     assert (session["principal"], session["can_log_out"], session["handover"]) == ("User:anna", False, "")
-    policy = console.ask(1, "GET", "/topics", {}).headers["Content-Security-Policy"]
+    policy = console.call(1, "GET", "/topics", {}).headers["Content-Security-Policy"]
     assert policy.endswith(f"connect-src 'self' {' '.join(f'https://{console.address(each)}' for each in NODES)}")
     assert "unsafe" not in policy
     file = console.cluster.folder / "node1" / "audit" / "audit.log"
@@ -68,15 +68,15 @@ def test_the_api_needs_a_login_and_pages_do_not(console: SecureConsole) -> None:
 
 
 def test_a_cookie_is_valid_on_all_nodes_but_only_for_the_console(console: SecureConsole) -> None:
-    login = console.ask(1, "POST", SESSION, {}, {"user": "admin", "password": admin_password(console)})
+    login = console.call(1, "POST", SESSION, {}, {"user": "admin", "password": admin_password(console)})
     value, *attributes = login.headers["Set-Cookie"].split("; ")
     assert {"HttpOnly", "SameSite=Strict", "Secure"} <= set(attributes)
     assert login.body["cluster_id"] in value.partition("=")[0]
     cookie = {"Cookie": f"other=1; {value}"}
-    assert [console.ask(each, "GET", SESSION, cookie).body["principal"] for each in NODES] == ["User:admin"] * 3
-    assert console.ask(1, "GET", SESSION, {"Cookie": value[:-1] + "x"}).status == 401
-    assert console.ask(1, "GET", "/metrics", cookie).status == 401
-    assert console.ask(1, "POST", "/ottla.v1.MessagingService/Publish", cookie, {"topic": TOPIC}).status == 401
+    assert [console.call(each, "GET", SESSION, cookie).body["principal"] for each in NODES] == ["User:admin"] * 3
+    assert console.call(1, "GET", SESSION, {"Cookie": value[:-1] + "x"}).status == 401
+    assert console.call(1, "GET", "/metrics", cookie).status == 401
+    assert console.call(1, "POST", "/ottla.v1.MessagingService/Publish", cookie, {"topic": TOPIC}).status == 401
 
 
 @pytest.mark.parametrize("ending", ["logout", "password", "deletion"])
@@ -86,7 +86,7 @@ def test_a_session_and_its_streams_end_on_all_nodes(console: SecureConsole, endi
     with console.opened(2, "GET", "/api/v1/live", cookie) as stream, console.admin() as admin:
         assert stream.readline() == b"event: tick\n"
         if ending == "logout":
-            assert console.ask(READ_ONLY_NODE, "DELETE", SESSION, cookie).status == 200
+            assert console.call(READ_ONLY_NODE, "DELETE", SESSION, cookie).status == 200
         elif ending == "password":
             admin.set_password(ending, "another password")
         else:
@@ -97,18 +97,18 @@ def test_a_session_and_its_streams_end_on_all_nodes(console: SecureConsole, endi
 
 
 def test_a_handover_works_once_and_only_for_a_browser_that_comes_from_the_console(console: SecureConsole) -> None:
-    handover = console.ask(1, "GET", SESSION, console.log_in("anna")).body["handover"]
+    handover = console.call(1, "GET", SESSION, console.log_in("anna")).body["handover"]
     moved = {"handover": handover, "referrer": f"https://{console.address(1)}/"}
     for referrer in ("", "https://evil.example/", "https://["):
-        assert console.ask(2, "POST", SESSION, {}, moved | {"referrer": referrer}).status == 401
-    assert console.ask(2, "POST", SESSION, console.log_in("nobody"), moved).body["principal"] == "User:nobody"
-    assert console.ask(2, "POST", SESSION, {}, moved).body["principal"] == "User:anna"
-    assert console.ask(2, "POST", SESSION, {}, moved).status == 401
+        assert console.call(2, "POST", SESSION, {}, moved | {"referrer": referrer}).status == 401
+    assert console.call(2, "POST", SESSION, console.log_in("nobody"), moved).body["principal"] == "User:nobody"
+    assert console.call(2, "POST", SESSION, {}, moved).body["principal"] == "User:anna"
+    assert console.call(2, "POST", SESSION, {}, moved).status == 401
 
 
 def test_rights_follow_the_acls_and_the_read_only_mode(console: SecureConsole) -> None:
     def allowed(node_id: int, cookie: dict[str, str], query: str) -> set[str]:
-        names = console.ask(node_id, "GET", f"/api/v1/rights?{query}", cookie).body["allowed"]
+        names = console.call(node_id, "GET", f"/api/v1/rights?{query}", cookie).body["allowed"]
         return set(names) & {"Fetch", "Produce", "CreateTopics", "DeleteTopics", "OffsetCommit", "DescribeQuorum"}
 
     anna, admin = console.log_in("anna"), console.log_in("admin", password=admin_password(console))
@@ -124,7 +124,7 @@ def test_a_read_only_node_refuses_every_change(console: SecureConsole) -> None:
     assert routes
     for each in routes:
         path, fields = sample_request(each, {"topic": TOPIC})
-        status, body, _ = console.ask(READ_ONLY_NODE, each.method, path, cookie, fields)
+        status, body, _ = console.call(READ_ONLY_NODE, each.method, path, cookie, fields)
         assert (status, "console.read.only" in body["error"]) == (403, True), each.pattern
 
 

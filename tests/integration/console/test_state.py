@@ -92,7 +92,7 @@ def all_nodes_run(console: SecureConsole) -> None:
 
 def until(console: SecureConsole, login: Mapping[str, str], path: str, holds: Callable[[Any], object]) -> Any:
     wait = ConditionWait(f"{path} has the expected content", LIMIT_S)
-    while (answer := console.ask(2, "GET", f"/api/v1{path}", login)).status != 200 or not holds(answer.body):
+    while (answer := console.call(2, "GET", f"/api/v1{path}", login)).status != 200 or not holds(answer.body):
         wait.record_obstacle(str(answer.body))
         time.sleep(wait.pause_s)
     return answer.body
@@ -128,7 +128,7 @@ def test_views_leave_out_what_the_caller_may_not_describe(console: SecureConsole
     assert until(console, anna, "/groups", lambda it: it["groups"])["groups"][0]["dead_letters"] is None
     assert until(console, anna, "/clients", bool)["quotas"] is None
     for path in (f"/topics/{HIDDEN}", f"/topics/{HIDDEN}/history", f"/groups/{HIDDEN}-group/history", "/support/1"):
-        assert console.ask(2, "GET", f"/api/v1{path}", anna).status == 403, path
+        assert console.call(2, "GET", f"/api/v1{path}", anna).status == 403, path
 
 
 def log_in(tab: ConsoleTab, console: SecureConsole, user: str, password: str) -> None:

@@ -90,9 +90,9 @@ def test_each_request_has_only_the_rights_of_its_user(console: SecureConsole) ->
     # The worker has anna's connections while it serves the other user.
     with console.opened(1, "GET", f"{MESSAGES}/tail", anna) as tail:
         assert tail.status == 200
-        assert [console.ask(1, "GET", each, nobody).status for each in reads] == [403] * len(reads)
+        assert [console.call(1, "GET", each, nobody).status for each in reads] == [403] * len(reads)
         for cookie in (nobody, anna):
-            answers = [console.ask(1, method, path, cookie, body) for method, path, body in changes]
+            answers = [console.call(1, method, path, cookie, body) for method, path, body in changes]
             assert [each.status for each in answers] == [403] * len(changes), answers
     assert values_for(console, anna) == ["salary"] * 3
 
@@ -150,7 +150,7 @@ def test_readers_are_limited_and_end_with_their_connections(console: SecureConso
     with ExitStack() as tails:
         for _ in range(READERS_PER_CALLER_MAX):
             assert tails.enter_context(console.opened(3, "GET", f"{MESSAGES}/tail", anna)).status == 200
-        assert console.ask(3, "GET", MESSAGES, anna).status == 429
+        assert console.call(3, "GET", MESSAGES, anna).status == 429
     console.until_status(200, 3, "GET", MESSAGES, anna)
 
 

@@ -55,13 +55,13 @@ class Lab:
         self.log: list[list[Record]] = []
         self.unsettled: Collection[int] = ()
         """Fenced brokers that may still be in some ISRs."""
-        self.ask(Bootstrap(), replies.Done)
+        self.call(Bootstrap(), replies.Done)
         for node_id in range(1, brokers + 1):
             self.start(node_id, rack=(racks or {}).get(node_id, ""))
 
     # Requests
 
-    def ask(
+    def call(
         self, request: Request, kind: type[ReplyT], brokers_applied: int = 2**60, voters: Collection[int] = ()
     ) -> ReplyT:
         """Send a request to the controller and commit its records at once."""
@@ -98,7 +98,7 @@ class Lab:
         max_metadata_level: int = LATEST_METADATA_LEVEL,
     ) -> int:
         """Register a new process of a broker. Returns its broker epoch."""
-        return self.ask(
+        return self.call(
             RegisterBrokerRequest(
                 node_id=node_id,
                 cluster_id="",
@@ -123,7 +123,7 @@ class Lab:
 
     def heartbeat(self, node_id: int, *, brokers_applied: int = 2**60, **wants: bool) -> replies.HeartbeatReply:
         """Send a heartbeat of a broker that has applied the whole log."""
-        return self.ask(
+        return self.call(
             BrokerHeartbeat(node_id=node_id, broker_epoch=self.epoch(node_id), metadata_offset=len(self.log), **wants),
             replies.HeartbeatReply,
             brokers_applied=brokers_applied,
@@ -139,13 +139,13 @@ class Lab:
         """Fence these brokers, one after the other."""
         for node_id in node_ids:
             request = FenceBroker(node_id=node_id, broker_epoch=self.epoch(node_id))
-            self.ask(request, replies.LeadersRebalanced)
+            self.call(request, replies.LeadersRebalanced)
 
     def settle(self, node_id: int) -> list[int]:
         """Complete the changes after a broker was fenced or unfenced. Returns the number of partitions in each step."""
         told = []
         while True:
-            reply = self.ask(SettleBroker(node_id=node_id), replies.LeadersRebalanced)
+            reply = self.call(SettleBroker(node_id=node_id), replies.LeadersRebalanced)
             told.append(reply.moved)
             if not reply.more:
                 return told
@@ -153,7 +153,7 @@ class Lab:
     def unregister(self, node_id: int) -> None:
         """Fence and unregister a broker."""
         self.fence(node_id)
-        self.ask(UnregisterBrokerRequest(node_id=node_id), replies.Done)
+        self.call(UnregisterBrokerRequest(node_id=node_id), replies.Done)
 
     def epoch(self, node_id: int) -> int:
         """Return a broker's current epoch."""
@@ -163,7 +163,7 @@ class Lab:
 
     def create(self, name: str, *assignments: tuple[int, ...], configs: Mapping[str, str] | None = None) -> UUID:
         """Create a topic with these replicas. Returns its id."""
-        reply = self.ask(
+        reply = self.call(
             CreateTopics(topics=(NewTopic(name=name, assignments=assignments, configs=configs or {}),)),
             replies.TopicsCreated,
         )
@@ -195,7 +195,7 @@ class Lab:
             ),
             log_lost=bool(override.get("log_lost")),
         )
-        reply = self.ask(
+        reply = self.call(
             AlterPartition(node_id=leader, broker_epoch=self.epoch(leader), proposals=(proposal,)),
             replies.PartitionsAltered,
         )
@@ -206,7 +206,7 @@ class Lab:
     ) -> replies.AlteredConfig:
         """Set and unset configuration values."""
         change = ConfigChange(resource=resource, set=values or {}, unset=unset)
-        return self.ask(AlterConfigs(changes=(change,)), replies.ConfigsAltered).changes[0]
+        return self.call(AlterConfigs(changes=(change,)), replies.ConfigsAltered).changes[0]
 
 
 def _over_the_wire(request: Request) -> Request:

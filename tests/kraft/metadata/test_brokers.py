@@ -50,7 +50,7 @@ def test_a_broker_is_unfenced_once_it_has_applied_its_own_registration() -> None
     lab = Lab(0)
     epoch = lab.register(1)
     behind = BrokerHeartbeat(node_id=1, broker_epoch=epoch, metadata_offset=epoch - 1)
-    assert lab.ask(behind, replies.HeartbeatReply) == replies.HeartbeatReply(fenced=True, caught_up=False)
+    assert lab.call(behind, replies.HeartbeatReply) == replies.HeartbeatReply(fenced=True, caught_up=False)
     reply = lab.heartbeat(1)
     assert (reply.fenced, reply.caught_up) == (False, True)
 
@@ -69,7 +69,7 @@ def test_each_incarnation_gets_a_higher_epoch_and_the_old_one_is_rejected() -> N
     lab.fence(1)
     assert lab.register(1) > old
     with pytest.raises(StaleBrokerEpochError, match="a later incarnation"):
-        lab.ask(BrokerHeartbeat(node_id=1, broker_epoch=old, metadata_offset=99), replies.HeartbeatReply)
+        lab.call(BrokerHeartbeat(node_id=1, broker_epoch=old, metadata_offset=99), replies.HeartbeatReply)
 
 
 def test_a_repeated_registration_has_no_effect() -> None:
@@ -86,10 +86,10 @@ def test_a_repeated_registration_has_no_effect() -> None:
 
 def test_an_incarnation_can_change_its_listeners() -> None:
     lab = Lab(0)
-    lab.ask(request(), replies.BrokerRegistered)
+    lab.call(request(), replies.BrokerRegistered)
     lab.heartbeat(9)
     moved = request(listeners={"PEER": BrokerEndpoint("h", 2)})
-    lab.ask(moved, replies.BrokerRegistered)
+    lab.call(moved, replies.BrokerRegistered)
     assert lab.image.brokers[9].listeners == {"PEER": BrokerEndpoint("h", 2)}
     assert not lab.image.brokers[9].fenced
 
@@ -104,22 +104,22 @@ def test_the_node_id_of_a_live_broker_is_rejected() -> None:
 
 def test_a_broker_of_another_cluster_is_rejected() -> None:
     with pytest.raises(InconsistentClusterIdError, match="belongs to cluster elsewhere"):
-        Lab(0).ask(request(cluster_id="elsewhere"), replies.BrokerRegistered)
+        Lab(0).call(request(cluster_id="elsewhere"), replies.BrokerRegistered)
 
 
 def test_a_broker_that_does_not_know_the_level_is_refused() -> None:
     with pytest.raises(UnsupportedMetadataLevelError, match=r"levels 3 to 4, the cluster is at 2"):
-        Lab(0).ask(request(min_metadata_level=3, max_metadata_level=4), replies.BrokerRegistered)
+        Lab(0).call(request(min_metadata_level=3, max_metadata_level=4), replies.BrokerRegistered)
 
 
 def test_a_negative_node_id_is_rejected() -> None:
     with pytest.raises(InvalidRequestError, match="node id -1"):
-        Lab(0).ask(request(-1), replies.BrokerRegistered)
+        Lab(0).call(request(-1), replies.BrokerRegistered)
 
 
 def test_an_unknown_broker_is_asked_to_register() -> None:
     with pytest.raises(BrokerNotRegisteredError, match="must register"):
-        Lab(0).ask(BrokerHeartbeat(node_id=1, broker_epoch=0, metadata_offset=0), replies.HeartbeatReply)
+        Lab(0).call(BrokerHeartbeat(node_id=1, broker_epoch=0, metadata_offset=0), replies.HeartbeatReply)
 
 
 def test_fencing_moves_leaderships_in_one_log_entry() -> None:
@@ -134,7 +134,7 @@ def test_fencing_moves_leaderships_in_one_log_entry() -> None:
 
 def _with_many(lab: Lab, replication_factor: int) -> None:
     topic = NewTopic(name="t", partitions=1200, replication_factor=replication_factor)
-    lab.ask(CreateTopics(topics=(topic,)), replies.TopicsCreated)
+    lab.call(CreateTopics(topics=(topic,)), replies.TopicsCreated)
 
 
 def _in_isrs(lab: Lab, node_id: int) -> int:
@@ -208,7 +208,7 @@ def test_partitions_in_use_get_a_new_leader_first() -> None:
     lab.create("used", *[(1, 2, 3)] * 2)
     used = lab.image.topics_by_name["used"].topic_id
     request = FenceBroker(node_id=1, broker_epoch=lab.epoch(1), in_use=frozenset([(used, 1)]))
-    lab.ask(request, replies.LeadersRebalanced)
+    lab.call(request, replies.LeadersRebalanced)
     assert [lab.partition("used", number).leader for number in (0, 1)] == [1, 2]
 
 
@@ -218,15 +218,15 @@ def test_other_partitions_follow_when_those_without_a_leader_fill_an_entry() -> 
     lab.create("followed", *[(2, 1, 3)] * 10)
     lab.create("led", *[(1, 2, 3)] * 500)
     request = FenceBroker(node_id=1, broker_epoch=lab.epoch(1))
-    assert lab.ask(request, replies.LeadersRebalanced).more
+    assert lab.call(request, replies.LeadersRebalanced).more
     assert lab.settle(1) == [10]
 
 
 def test_fencing_an_earlier_incarnation_or_a_fenced_broker_does_nothing() -> None:
     lab = Lab(1)
     entries = len(lab.log)
-    lab.ask(FenceBroker(node_id=1, broker_epoch=lab.epoch(1) - 1), replies.LeadersRebalanced)
-    lab.ask(FenceBroker(node_id=5, broker_epoch=0), replies.LeadersRebalanced)
+    lab.call(FenceBroker(node_id=1, broker_epoch=lab.epoch(1) - 1), replies.LeadersRebalanced)
+    lab.call(FenceBroker(node_id=5, broker_epoch=0), replies.LeadersRebalanced)
     assert len(lab.log) == entries
     lab.fence(1)
     entries = len(lab.log)
@@ -318,7 +318,7 @@ def test_an_unclean_election_prefers_a_replica_that_lost_its_page_cache_to_a_lag
 
 
 def _elect_uncleanly(lab: Lab) -> int:
-    lab.ask(ElectLeaders(partitions=(("t", 0),), unclean=True), replies.LeadersElected)
+    lab.call(ElectLeaders(partitions=(("t", 0),), unclean=True), replies.LeadersElected)
     return lab.partition("t").leader
 
 

@@ -18,7 +18,7 @@ def alter(
 ) -> Refusal | None:
     wanted = QuotaAlteration(entity=entity(parts), ops=ops)
     request = AlterClientQuotas(alterations=(wanted,), validate_only=validate_only)
-    return lab.ask(request, replies.ClientQuotasAltered).entries[0].refusal
+    return lab.call(request, replies.ClientQuotasAltered).entries[0].refusal
 
 
 def test_quotas_are_set_changed_and_unset() -> None:

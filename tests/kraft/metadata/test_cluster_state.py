@@ -36,7 +36,7 @@ def test_the_first_controller_gives_the_cluster_its_id_and_level() -> None:
     assert lab.log[0][0] == FeatureLevel(metadata_level=LATEST_METADATA_LEVEL)
     assert isinstance(lab.log[0][1], ClusterId)
     assert len(lab.image.cluster_id) == 22
-    assert lab.ask(Bootstrap(cluster_id="other"), replies.Done) == replies.Done()
+    assert lab.call(Bootstrap(cluster_id="other"), replies.Done) == replies.Done()
     assert len(lab.log) == 1
     assert Lab(0, seed=2).image.cluster_id != lab.image.cluster_id
 
@@ -64,11 +64,11 @@ def test_a_controller_without_a_cluster_id_rejects_other_requests() -> None:
 def test_the_metadata_level_can_be_raised_but_not_lowered(monkeypatch: pytest.MonkeyPatch) -> None:
     lab = Lab(2)
     with pytest.raises(FeatureUpdateFailedError, match="cannot be lowered"):
-        lab.ask(UpdateMetadataLevel(level=0), replies.MetadataLevelUpdated)
+        lab.call(UpdateMetadataLevel(level=0), replies.MetadataLevelUpdated)
     with pytest.raises(FeatureUpdateFailedError, match="upgrade all nodes first"):
-        lab.ask(UpdateMetadataLevel(level=LATEST_METADATA_LEVEL + 1), replies.MetadataLevelUpdated)
+        lab.call(UpdateMetadataLevel(level=LATEST_METADATA_LEVEL + 1), replies.MetadataLevelUpdated)
     same = UpdateMetadataLevel(level=LATEST_METADATA_LEVEL)
-    assert lab.ask(same, replies.MetadataLevelUpdated).level == LATEST_METADATA_LEVEL
+    assert lab.call(same, replies.MetadataLevelUpdated).level == LATEST_METADATA_LEVEL
 
 
 def test_a_new_level_needs_brokers_that_support_it_and_allows_its_records(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -76,24 +76,24 @@ def test_a_new_level_needs_brokers_that_support_it_and_allows_its_records(monkey
     lab, new = Lab(2), LATEST_METADATA_LEVEL + 1
     monkeypatch.setattr(cluster_state, "LATEST_METADATA_LEVEL", new)
     with pytest.raises(FeatureUpdateFailedError, match=r"brokers \[1, 2\] do not support"):
-        lab.ask(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated)
+        lab.call(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated)
     with pytest.raises(UnsupportedMetadataLevelError, match=f"need the metadata level {new}, the cluster is at"):
         Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
     lab.fence(1, 2)
     for node_id in (1, 2):
         lab.register(node_id, max_metadata_level=new)
-    assert lab.ask(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated).level == new
+    assert lab.call(UpdateMetadataLevel(level=new), replies.MetadataLevelUpdated).level == new
     Draft(lab.image, random.Random(1), {}, 0).require_level(new, "new records")
 
 
 def test_producer_ids_are_allocated_once() -> None:
     lab = Lab(2)
     blocks = [
-        lab.ask(AllocateProducerIds(node_id=node_id, broker_epoch=lab.epoch(node_id)), replies.ProducerIdBlock)
+        lab.call(AllocateProducerIds(node_id=node_id, broker_epoch=lab.epoch(node_id)), replies.ProducerIdBlock)
         for node_id in (1, 2, 1)
     ]
     assert [(block.first_id, block.count) for block in blocks] == [(0, 1000), (1000, 1000), (2000, 1000)]
-    registering = lab.ask(AllocateProducerIds(node_id=1, broker_epoch=-1), replies.ProducerIdBlock)
+    registering = lab.call(AllocateProducerIds(node_id=1, broker_epoch=-1), replies.ProducerIdBlock)
     assert registering.first_id == 3000
 
 

@@ -38,7 +38,7 @@ def test_settings_of_kafka_without_meaning_are_accepted_and_reported() -> None:
             ConfigChange(resource=broker_resource(1), set={"delete.topic.enable": "false"}),
         )
     )
-    assert accepted_without_effect(request, lab.ask(request, replies.ConfigsAltered)) == {
+    assert accepted_without_effect(request, lab.call(request, replies.ConfigsAltered)) == {
         "preallocate",
         "num.io.threads",
     }
@@ -87,7 +87,7 @@ def test_an_invalid_change_does_not_affect_the_others_and_validate_only_changes_
     for validate_only in (True, False):
         entries = len(lab.log)
         request = AlterConfigs(changes=changes, validate_only=validate_only)
-        altered = lab.ask(request, replies.ConfigsAltered).changes
+        altered = lab.call(request, replies.ConfigsAltered).changes
         assert [change.refusal is None for change in altered] == [True, False]
         assert len(lab.log) == entries + (not validate_only)
 

@@ -14,7 +14,7 @@ def calls_to_fence(partitions: int) -> int:
     lab = Lab(3)
     lab.controller._rng.seed(UUID(int=1).int)
     topics = (NewTopic(name="t", partitions=partitions, replication_factor=3),)
-    lab.ask(CreateTopics(topics=topics), replies.TopicsCreated)
+    lab.call(CreateTopics(topics=topics), replies.TopicsCreated)
     count = 0
 
     def counting(frame: FrameType, event: str, arg: Any) -> None:

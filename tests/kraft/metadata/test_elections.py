@@ -26,7 +26,7 @@ def elect(lab: Lab, *partitions: tuple[str, int], unclean: bool = False) -> list
     request = ElectLeaders(unclean=unclean, partitions=partitions)
     return [
         (one.topic, one.partition, one.leader, ErrorCode(one.refusal.code if one.refusal else 0))
-        for one in lab.ask(request, replies.LeadersElected).partitions
+        for one in lab.call(request, replies.LeadersElected).partitions
     ]
 
 
@@ -75,11 +75,11 @@ def test_brokers_with_full_disks_lead_only_partitions_without_another_leader() -
     lab = Lab(3)
     lab.create("t", (1, 2, 3))
     lab.create("alone", (1,))
-    assert lab.ask(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
+    assert lab.call(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
     assert (lab.partition("t").leader, lab.partition("t").isr) == (3, (1, 2, 3))
     assert lab.partition("alone").leader == 1
-    assert lab.ask(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 0
-    assert lab.ask(MoveLeadersOff(brokers=(1, 2, 3)), replies.LeadersRebalanced).moved == 0
+    assert lab.call(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 0
+    assert lab.call(MoveLeadersOff(brokers=(1, 2, 3)), replies.LeadersRebalanced).moved == 0
 
 
 def test_elections_of_unknown_partitions_are_rejected() -> None:
@@ -92,7 +92,7 @@ def test_without_permission_only_isr_and_elr_members_become_leader() -> None:
     """I5, KAFKA-4623: no later request causes an unclean election either."""
     lab = dead_isr()
     lab.heartbeat(2)
-    lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)
+    lab.call(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)
     elect(lab)
     lab.configure(topic_resource("t"), {"retention.ms": "5"})
     assert lab.partition("t").leader == -1
@@ -148,10 +148,10 @@ def test_leadership_returns_to_a_limited_number_of_preferred_leaders_at_a_time()
             partition_epoch=partition.partition_epoch,
             isr=(IsrMember(1, lab.epoch(1)), IsrMember(2, lab.epoch(2))),
         )
-        lab.ask(AlterPartition(node_id=2, broker_epoch=lab.epoch(2), proposals=(proposal,)), replies.PartitionsAltered)
-    first = lab.ask(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
+        lab.call(AlterPartition(node_id=2, broker_epoch=lab.epoch(2), proposals=(proposal,)), replies.PartitionsAltered)
+    first = lab.call(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
     assert (first.moved, first.more) == (3, True)
-    second = lab.ask(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
+    second = lab.call(RebalanceLeaders(brokers=EVERYBODY, max_changes=3), replies.LeadersRebalanced)
     assert (second.moved, second.more) == (2, False)
     assert lab.partition("lagging").leader == 2
 
@@ -162,8 +162,8 @@ def test_leadership_returns_only_to_the_listed_brokers() -> None:
     lab.fence(1)
     lab.heartbeat(1)
     lab.propose_isr("t", (1, 2))
-    assert lab.ask(RebalanceLeaders(brokers=(2,)), replies.LeadersRebalanced).moved == 0
-    assert lab.ask(RebalanceLeaders(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
+    assert lab.call(RebalanceLeaders(brokers=(2,)), replies.LeadersRebalanced).moved == 0
+    assert lab.call(RebalanceLeaders(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
 
 
 def test_leadership_does_not_return_when_rebalancing_is_disabled() -> None:
@@ -173,9 +173,9 @@ def test_leadership_does_not_return_when_rebalancing_is_disabled() -> None:
     lab.heartbeat(1)
     lab.propose_isr("t", (1, 2))
     lab.configure(CLUSTER, {"auto.leader.rebalance.enable": "false"})
-    assert lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced).moved == 0
+    assert lab.call(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced).moved == 0
     lab.configure(CLUSTER, unset=("auto.leader.rebalance.enable",))
-    assert lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced).moved == 1
+    assert lab.call(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced).moved == 1
 
 
 def test_the_clusters_rebalance_interval_overrides_a_nodes_file() -> None:
@@ -205,8 +205,8 @@ def test_an_unclean_recovery_uses_only_logs_that_cannot_have_changed(since: str)
         lab.register(1, clean_shutdown=False)
         lab.heartbeat(1)
     elif since == "election":
-        lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
-    elected = lab.ask(request, replies.LeadersElected).partitions
+        lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
+    elected = lab.call(request, replies.LeadersElected).partitions
     assert (len(elected), lab.partition("t").leader) == {"nothing": (1, 1), "restart": (0, -1), "election": (0, 2)}[
         since
     ]

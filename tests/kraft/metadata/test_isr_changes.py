@@ -156,7 +156,7 @@ def test_a_leader_of_a_deleted_topic_cannot_change_the_recreated_one() -> None:
     """I8, KAFKA-12257: the topic id distinguishes them."""
     lab = lab_with_topic()
     old = lab.image.topics_by_name["t"].topic_id
-    lab.ask(DeleteTopics(names=("t",)), replies.TopicsDeleted)
+    lab.call(DeleteTopics(names=("t",)), replies.TopicsDeleted)
     lab.create("t", (1, 2, 3))
     proposal = IsrProposal(
         topic_id=old, partition=0, leader_epoch=0, partition_epoch=0, isr=(IsrMember(1, lab.epoch(1)),)
@@ -169,7 +169,7 @@ def test_a_leader_of_a_deleted_topic_cannot_change_the_recreated_one() -> None:
         isr=(IsrMember(1, lab.epoch(1)),),
     )
     request = AlterPartition(node_id=1, broker_epoch=lab.epoch(1), proposals=(proposal, gone))
-    altered = lab.ask(request, replies.PartitionsAltered).partitions
+    altered = lab.call(request, replies.PartitionsAltered).partitions
     assert refusal(altered[0])[0] is ErrorCode.UNKNOWN_TOPIC_ID
     assert refusal(altered[1])[0] is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
     assert lab.partition("t").isr == (1, 2, 3)
@@ -182,13 +182,13 @@ def test_the_previous_incarnation_of_a_leader_is_rejected() -> None:
     lab.fence(1)
     lab.start(1)
     with pytest.raises(StaleBrokerEpochError):
-        lab.ask(AlterPartition(node_id=1, broker_epoch=old, proposals=()), replies.PartitionsAltered)
+        lab.call(AlterPartition(node_id=1, broker_epoch=old, proposals=()), replies.PartitionsAltered)
 
 
 def test_a_leader_whose_proposal_completes_its_replacement_gets_new_leader_elected() -> None:
     lab = lab_with_topic(4)
     wanted = Reassignment(topic="t", partition=0, replicas=(4, 2))
-    lab.ask(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)
+    lab.call(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)
     altered = lab.propose_isr("t", (1, 2, 3, 4))
     assert refusal(altered)[0] is ErrorCode.NEW_LEADER_ELECTED
     assert (altered.leader, altered.isr) == (4, (4, 2))

@@ -8,7 +8,7 @@ from ottla.kraft.metadata.leader_election import Election
 from ottla.kraft.metadata.partition_change import (
     NOTHING_WANTED,
     Facts,
-    WantedReplicas,
+    RequestedReplicas,
     effective_min_isr,
     partition_change,
 )
@@ -21,7 +21,7 @@ HEALTHY = PartitionRegistration(replicas=(1, 2, 3), isr=(1, 2, 3), leader=1, lea
 def change(
     old: PartitionRegistration,
     eligible: set[int],
-    wanted: WantedReplicas = NOTHING_WANTED,
+    wanted: RequestedReplicas = NOTHING_WANTED,
     *,
     min_isr: int = 2,
     unclean: bool = False,
@@ -32,7 +32,7 @@ def change(
 def after(
     old: PartitionRegistration,
     eligible: set[int],
-    wanted: WantedReplicas = NOTHING_WANTED,
+    wanted: RequestedReplicas = NOTHING_WANTED,
     *,
     min_isr: int = 2,
     unclean: bool = False,
@@ -44,7 +44,7 @@ def after(
 
 def test_without_a_change_there_is_no_record() -> None:
     assert change(HEALTHY, {1, 2, 3}) is None
-    assert change(HEALTHY, {1, 2, 3, 4}, WantedReplicas(isr=(3, 2, 1))) is None
+    assert change(HEALTHY, {1, 2, 3, 4}, RequestedReplicas(isr=(3, 2, 1))) is None
 
 
 def test_the_record_contains_only_the_changed_fields() -> None:
@@ -73,19 +73,19 @@ def test_the_last_isr_member_joins_the_elr() -> None:
     assert (nobody.isr, nobody.elr, nobody.leader) == ((), (1, 2), -1)
     back = after(nobody, {2, 3})
     assert (back.isr, back.elr, back.leader) == ((2,), (1,), 2)
-    whole = after(back, {1, 2, 3}, WantedReplicas(isr=(1, 2)))
+    whole = after(back, {1, 2, 3}, RequestedReplicas(isr=(1, 2)))
     assert (whole.isr, whole.elr, whole.leader) == ((1, 2), (), 2)
 
 
 def test_an_elr_member_that_has_lost_records_needs_an_unclean_election() -> None:
     nobody = after(after(HEALTHY, {1}), set())
     assert nobody.elr == (1, 2, 3)
-    lost = after(nobody, set(), WantedReplicas(lost=frozenset([1])))
+    lost = after(nobody, set(), RequestedReplicas(lost=frozenset([1])))
     assert (lost.elr, lost.last_known_elr) == ((2, 3), (1,))
-    lost = after(lost, set(), WantedReplicas(lost=frozenset([2, 3])))
+    lost = after(lost, set(), RequestedReplicas(lost=frozenset([2, 3])))
     assert (lost.elr, lost.last_known_elr) == ((), (2, 3, 1))
     assert change(lost, {1, 2, 3}) is None, "I5: not without permission"
-    forced = after(lost, {1, 2, 3}, WantedReplicas(election=Election.UNCLEAN))
+    forced = after(lost, {1, 2, 3}, RequestedReplicas(election=Election.UNCLEAN))
     assert (forced.leader, forced.isr, forced.last_known_elr) == (2, (2,), ())
 
 
@@ -107,14 +107,14 @@ def test_the_min_isr_is_at_most_the_number_of_replicas() -> None:
     pair = PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=1)
     one = after(pair, {1}, min_isr=3)
     assert one.elr == (2,)
-    both = after(one, {1, 2}, WantedReplicas(isr=(1, 2)), min_isr=3)
+    both = after(one, {1, 2}, RequestedReplicas(isr=(1, 2)), min_isr=3)
     assert both.elr == ()
 
 
 def test_fenced_brokers_do_not_join_the_isr() -> None:
     """KIP-841, I2: also when a leader proposes them."""
     one = after(HEALTHY, {1})
-    assert change(one, {1}, WantedReplicas(isr=(1, 2, 3))) is None
+    assert change(one, {1}, RequestedReplicas(isr=(1, 2, 3))) is None
 
 
 MOVING = PartitionRegistration(
@@ -123,28 +123,28 @@ MOVING = PartitionRegistration(
 
 
 def test_a_reassignment_completes_when_its_last_new_replica_joins_the_isr() -> None:
-    one = after(MOVING, {1, 2, 4, 5}, WantedReplicas(isr=(1, 2, 4)))
+    one = after(MOVING, {1, 2, 4, 5}, RequestedReplicas(isr=(1, 2, 4)))
     assert (one.replicas, one.leader, one.adding) == ((4, 5, 1, 2), 1, (4, 5))
-    done = after(one, {1, 2, 4, 5}, WantedReplicas(isr=(1, 2, 4, 5)))
+    done = after(one, {1, 2, 4, 5}, RequestedReplicas(isr=(1, 2, 4, 5)))
     assert (done.replicas, done.isr, done.adding, done.removing) == ((4, 5), (4, 5), (), ())
     assert (done.leader, done.leader_epoch) == (4, 6)
 
 
 def test_a_reassignment_does_not_complete_with_a_dead_replica() -> None:
-    one = after(MOVING, {1, 2, 4}, WantedReplicas(isr=(1, 2, 4, 5)))
+    one = after(MOVING, {1, 2, 4}, RequestedReplicas(isr=(1, 2, 4, 5)))
     assert (one.isr, one.adding) == ((4, 1, 2), (4, 5))
 
 
 def test_replicas_are_removed_only_when_the_remaining_ones_are_in_sync() -> None:
     old = PartitionRegistration(replicas=(1, 2, 3), isr=(3,), elr=(), leader=3, leader_epoch=5)
-    begun = after(old, {1, 2, 3}, WantedReplicas(replicas=(1, 2, 3), removing=(3,)), min_isr=1)
+    begun = after(old, {1, 2, 3}, RequestedReplicas(replicas=(1, 2, 3), removing=(3,)), min_isr=1)
     assert begun.replicas == (1, 2, 3)
     assert begun.leader == 3
-    done = after(begun, {1, 2, 3}, WantedReplicas(isr=(2, 3)), min_isr=1)
+    done = after(begun, {1, 2, 3}, RequestedReplicas(isr=(2, 3)), min_isr=1)
     assert (done.replicas, done.isr, done.leader, done.leader_epoch) == ((1, 2), (2,), 2, 6)
 
 
 def test_removing_a_replica_increases_the_leader_epoch() -> None:
     """The leader must reject the removed replica's subscriptions from then on."""
-    done = after(HEALTHY, {1, 2, 3}, WantedReplicas(replicas=(1, 2, 3), removing=(3,)))
+    done = after(HEALTHY, {1, 2, 3}, RequestedReplicas(replicas=(1, 2, 3), removing=(3,)))
     assert (done.replicas, done.leader, done.leader_epoch) == ((1, 2), 1, 6)

@@ -15,7 +15,7 @@ from tests.kraft.metadata.lab import Lab
 def reassign(lab: Lab, *replicas: int, topic: str = "t", partition: int = 0) -> Refusal | None:
     wanted = Reassignment(topic=topic, partition=partition, replicas=replicas)
     request = AlterPartitionReassignments(reassignments=(wanted,))
-    return lab.ask(request, replies.ReassignmentsAltered).partitions[0].refusal
+    return lab.call(request, replies.ReassignmentsAltered).partitions[0].refusal
 
 
 def lab_with_topic(*replicas: int) -> Lab:

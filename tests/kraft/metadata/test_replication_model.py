@@ -169,7 +169,7 @@ class ReplicationMachine(RuleBasedStateMachine):
     def deliver_late(self) -> None:
         """Deliver a delayed proposal. Its leader no longer waits for the response."""
         try:
-            self.lab.ask(self.late.pop(0), replies.PartitionsAltered)
+            self.lab.call(self.late.pop(0), replies.PartitionsAltered)
         except MetadataError:
             return
         self.record()
@@ -225,11 +225,11 @@ class ReplicationMachine(RuleBasedStateMachine):
         if op == "stop" and known:
             self.lab.heartbeat(node, wants_shutdown=True)
         elif op == "rebalance":
-            self.lab.ask(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)
+            self.lab.call(RebalanceLeaders(brokers=EVERYBODY), replies.LeadersRebalanced)
         elif op == "unregister" and known:
             self.lose_contact(node)
             with contextlib.suppress(InvalidRequestError):
-                self.lab.ask(UnregisterBrokerRequest(node_id=node), replies.Done)
+                self.lab.call(UnregisterBrokerRequest(node_id=node), replies.Done)
                 self.nodes[node].running = False
         elif op == "join" and not self.nodes[node].running:
             self.nodes[node].running = True
@@ -249,7 +249,7 @@ class ReplicationMachine(RuleBasedStateMachine):
     @rule(replicas=st.lists(nodes, min_size=0, max_size=3, unique=True).map(tuple))
     def reassign(self, replicas: tuple[int, ...]) -> None:
         wanted = Reassignment(topic="t", partition=0, replicas=replicas)
-        self.lab.ask(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)
+        self.lab.call(AlterPartitionReassignments(reassignments=(wanted,)), replies.ReassignmentsAltered)
         self.record()
 
     @precondition(lambda self: self.lab.partition("t").leader == -1)
@@ -258,7 +258,7 @@ class ReplicationMachine(RuleBasedStateMachine):
         """Request an unclean election, after which committed records may be lost."""
         if seldom:
             return
-        self.lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
+        self.lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
         self.record(gave_up=self.lab.image.unclean_elections > self.images[-1].unclean_elections)
 
     # The brokers' own actions
@@ -311,7 +311,7 @@ class ReplicationMachine(RuleBasedStateMachine):
     def send(self, leader: Node, request: AlterPartition, *, withdrawal: bool = False) -> None:
         """Send a proposal. Only a definite rejection of the first attempt ends it; otherwise newer metadata does."""
         try:
-            altered = self.lab.ask(request, replies.PartitionsAltered).partitions[0]
+            altered = self.lab.call(request, replies.PartitionsAltered).partitions[0]
         except MetadataError:
             return
         refused = altered.refusal is not None and altered.refusal.code in DEFINITE_REFUSALS

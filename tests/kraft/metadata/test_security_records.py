@@ -32,10 +32,10 @@ def change(user: str, credential: ScramCredential | None = CANARY, *, first: boo
 
 def test_a_snapshot_restores_acls_credentials_and_the_decoy_key() -> None:
     lab = Lab(0)
-    lab.ask(CreateAcls(acls=(acl("a"), acl("b"), acl("a", "User:bob"), acl("a"))), Done)
+    lab.call(CreateAcls(acls=(acl("a"), acl("b"), acl("a", "User:bob"), acl("a"))), Done)
     before = lab.image
-    lab.ask(DeleteAcls(acls=(acl("b"), acl("a"), acl("unknown"))), Done)
-    lab.ask(change("anna"), ScramCredentialsAltered)
+    lab.call(DeleteAcls(acls=(acl("b"), acl("a"), acl("unknown"))), Done)
+    lab.call(change("anna"), ScramCredentialsAltered)
     restored = MetadataCache()
     restored.restore(MetadataCache(lab.image).snapshot(), lab.image.offset, lab.image.term)
     assert restored.image == lab.image
@@ -46,10 +46,10 @@ def test_a_snapshot_restores_acls_credentials_and_the_decoy_key() -> None:
 
 def test_the_first_credentials_are_created_only_once() -> None:
     lab = Lab(0)
-    assert lab.ask(change("admin", first=True), ScramCredentialsAltered).users
+    assert lab.call(change("admin", first=True), ScramCredentialsAltered).users
     key = lab.image.decoy_key
-    lab.ask(change("admin", None), ScramCredentialsAltered)
-    assert not lab.ask(change("admin", first=True), ScramCredentialsAltered).users
+    lab.call(change("admin", None), ScramCredentialsAltered)
+    assert not lab.call(change("admin", first=True), ScramCredentialsAltered).users
     assert (lab.image.scram_credentials, lab.image.decoy_key) == ({}, key)
 
 
@@ -58,16 +58,16 @@ def test_a_cluster_at_level_1_gets_no_new_records() -> None:
     lab.image = msgspec.structs.replace(lab.image, metadata_level=1)
     for request in (CreateAcls(acls=(acl("a"),)), change("anna")):
         with pytest.raises(UnsupportedMetadataLevelError, match="ottla cluster raise-level 2"):
-            lab.ask(request, Done)
+            lab.call(request, Done)
 
 
 def test_the_number_of_acls_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(acl_changes, "ACLS_MAX", 2)
     lab = Lab(0)
     for _ in range(2):
-        lab.ask(CreateAcls(acls=(acl("a"), acl("b"))), Done)
+        lab.call(CreateAcls(acls=(acl("a"), acl("b"))), Done)
     with pytest.raises(PolicyViolationError, match="3 ACLs"):
-        lab.ask(CreateAcls(acls=(acl("c"),)), Done)
+        lab.call(CreateAcls(acls=(acl("c"),)), Done)
 
 
 def test_the_server_key_is_that_of_rfc_7677() -> None:
@@ -80,7 +80,7 @@ def test_the_server_key_is_that_of_rfc_7677() -> None:
 
 def test_dumps_and_representations_hide_the_secrets() -> None:
     lab = Lab(0)
-    lab.ask(change("anna"), ScramCredentialsAltered)
+    lab.call(change("anna"), ScramCredentialsAltered)
     value = b"\0" + records.encode(lab.log[-1])
     shown = f"{entry(value)} {lab.image} {lab.log} {change('anna')}"
     assert has_secrets(value)

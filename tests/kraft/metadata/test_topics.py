@@ -19,7 +19,7 @@ from tests.kraft.metadata.lab import Lab
 
 def create(lab: Lab, *topics: NewTopic, validate_only: bool = False) -> tuple[replies.CreatedTopic, ...]:
     request = CreateTopics(topics=topics, validate_only=validate_only)
-    return lab.ask(request, replies.TopicsCreated).topics
+    return lab.call(request, replies.TopicsCreated).topics
 
 
 def refused(lab: Lab, topic: NewTopic) -> tuple[int, str]:
@@ -126,7 +126,7 @@ def test_a_topics_configuration_is_created_and_deleted_with_it() -> None:
     lab = Lab(1)
     lab.create("t", (1,), configs={"retention.ms": " 5 "})
     assert lab.image.config(topic_resource("t")) == {"retention.ms": "5"}
-    lab.ask(DeleteTopics(names=("t",)), replies.TopicsDeleted)
+    lab.call(DeleteTopics(names=("t",)), replies.TopicsDeleted)
     assert lab.image.config(topic_resource("t")) == {}
     lab.create("t", (1,))
     assert lab.image.config(topic_resource("t")) == {}
@@ -136,7 +136,7 @@ def test_a_recreated_topic_has_another_id() -> None:
     """I8, KAFKA-12257: the id distinguishes the old topic from the new one."""
     lab = Lab(2)
     old = lab.create("t", (1, 2))
-    lab.ask(DeleteTopics(names=("t",)), replies.TopicsDeleted)
+    lab.call(DeleteTopics(names=("t",)), replies.TopicsDeleted)
     new = lab.create("t", (1, 2))
     assert new != old
     assert set(lab.image.topics_by_id) == {new}
@@ -145,7 +145,7 @@ def test_a_recreated_topic_has_another_id() -> None:
 def test_deletion_has_a_result_for_each_topic() -> None:
     lab = Lab(1)
     topic_id = lab.create("t", (1,))
-    deleted = lab.ask(DeleteTopics(names=("t", "t", "u")), replies.TopicsDeleted).topics
+    deleted = lab.call(DeleteTopics(names=("t", "t", "u")), replies.TopicsDeleted).topics
     assert deleted[0].topic_id == topic_id
     assert [topic.refusal and topic.refusal.code for topic in deleted] == [None, 3, 3]
 
@@ -153,28 +153,28 @@ def test_deletion_has_a_result_for_each_topic() -> None:
 def test_the_offsets_topic_cannot_be_deleted_or_get_more_partitions() -> None:
     lab = Lab(1)
     lab.create(OFFSETS_TOPIC, (1,))
-    (kept,) = lab.ask(DeleteTopics(names=(OFFSETS_TOPIC,)), replies.TopicsDeleted).topics
+    (kept,) = lab.call(DeleteTopics(names=(OFFSETS_TOPIC,)), replies.TopicsDeleted).topics
     assert kept.refusal is not None
     assert "delete groups instead" in kept.refusal.message
     with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
-        lab.ask(CreatePartitions(topic=OFFSETS_TOPIC, total_count=2), replies.Done)
+        lab.call(CreatePartitions(topic=OFFSETS_TOPIC, total_count=2), replies.Done)
     assert lab.image.partition(OFFSETS_TOPIC, 1) is None
 
 
 def test_the_topic_of_delayed_records_cannot_be_deleted_or_get_more_partitions() -> None:
     lab = Lab(1)
     lab.create(DELAYS_TOPIC, (1,))
-    (kept,) = lab.ask(DeleteTopics(names=(DELAYS_TOPIC,)), replies.TopicsDeleted).topics
+    (kept,) = lab.call(DeleteTopics(names=(DELAYS_TOPIC,)), replies.TopicsDeleted).topics
     assert kept.refusal is not None
     assert "delete their topics" in kept.refusal.message
     with pytest.raises(InvalidPartitionsError, match="fixed number of partitions"):
-        lab.ask(CreatePartitions(topic=DELAYS_TOPIC, total_count=2), replies.Done)
+        lab.call(CreatePartitions(topic=DELAYS_TOPIC, total_count=2), replies.Done)
 
 
 def test_new_partitions_go_to_the_brokers_with_the_fewest() -> None:
     lab = Lab(3)
     lab.create("t", (1,), (1,))
-    lab.ask(CreatePartitions(topic="t", total_count=4), replies.Done)
+    lab.call(CreatePartitions(topic="t", total_count=4), replies.Done)
     assert sorted(lab.partition("t", n).leader for n in (2, 3)) == [2, 3]
 
 
@@ -182,9 +182,9 @@ def test_partitions_can_be_added_with_given_replicas() -> None:
     lab = Lab(3)
     lab.create("t", (1, 2))
     request = CreatePartitions(topic="t", total_count=2, assignments=((3, 1),), validate_only=True)
-    lab.ask(request, replies.Done)
+    lab.call(request, replies.Done)
     assert lab.image.partition("t", 1) is None
-    lab.ask(CreatePartitions(topic="t", total_count=2, assignments=((3, 1),)), replies.Done)
+    lab.call(CreatePartitions(topic="t", total_count=2, assignments=((3, 1),)), replies.Done)
     assert lab.partition("t", 1).replicas == (3, 1)
 
 
@@ -210,7 +210,7 @@ def test_invalid_new_partitions_are_rejected(request_: CreatePartitions, error: 
     lab = Lab(2)
     lab.create("t", (1, 2))
     with pytest.raises(error, match=words):
-        lab.ask(request_, replies.Done)
+        lab.call(request_, replies.Done)
 
 
 def test_adding_partitions_needs_a_live_broker() -> None:
@@ -218,7 +218,7 @@ def test_adding_partitions_needs_a_live_broker() -> None:
     lab.create("t", (1, 2))
     lab.fence(1, 2)
     with pytest.raises(InvalidReplicationFactorError, match="none of the 2 registered"):
-        lab.ask(CreatePartitions(topic="t", total_count=2), replies.Done)
+        lab.call(CreatePartitions(topic="t", total_count=2), replies.Done)
 
 
 def test_lists_may_contain_spaces_and_contradictory_settings_are_rejected() -> None:

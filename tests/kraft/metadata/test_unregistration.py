@@ -28,24 +28,24 @@ def test_an_unregistered_broker_remains_only_in_replica_lists() -> None:
 
 def test_an_unknown_broker_cannot_be_unregistered() -> None:
     with pytest.raises(BrokerNotRegisteredError):
-        Lab(1).ask(UnregisterBrokerRequest(node_id=7), replies.Done)
+        Lab(1).call(UnregisterBrokerRequest(node_id=7), replies.Done)
 
 
 def test_a_live_broker_cannot_be_unregistered() -> None:
     lab = Lab(3)
     with pytest.raises(InvalidRequestError, match="broker 3 is alive: stop it first"):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     lab.heartbeat(3, wants_shutdown=True)
     with pytest.raises(InvalidRequestError, match="is alive"):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
 
 
 def test_a_voter_cannot_be_unregistered() -> None:
     lab = Lab(3)
     lab.fence(3)
     with pytest.raises(InvalidRequestError, match="`ottla quorum remove 3`"):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done, voters=(1, 2, 3))
-    lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done, voters=(1, 2))
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done, voters=(1, 2, 3))
+    lab.call(UnregisterBrokerRequest(node_id=3), replies.Done, voters=(1, 2))
 
 
 def test_the_last_complete_replica_cannot_be_unregistered_before_an_unclean_election() -> None:
@@ -56,8 +56,8 @@ def test_the_last_complete_replica_cannot_be_unregistered_before_an_unclean_elec
     lab.start(2)
     way_out = r"of 1 partitions \(t\): start it; .* its data: `ottla topics elect --unclean t`"
     with pytest.raises(InvalidRequestError, match=way_out):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
-    lab.ask(ElectLeaders(unclean=True, partitions=(("t", 0),)), replies.LeadersElected)
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
+    lab.call(ElectLeaders(unclean=True, partitions=(("t", 0),)), replies.LeadersElected)
     lab.unregister(3)
     assert lab.partition("t").leader == 2
 
@@ -67,10 +67,10 @@ def test_the_error_for_the_only_replica_recommends_commands_that_work() -> None:
     lab.create("t", *[(3,)] * 5)
     lab.fence(3)
     with pytest.raises(InvalidRequestError, match=r"of 5 partitions \(t\).* reassign t --move-off 3`, `o"):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     moves = tuple(Reassignment(topic="t", partition=each, replicas=(1,)) for each in range(5))
-    lab.ask(AlterPartitionReassignments(reassignments=moves), replies.ReassignmentsAltered)
-    lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
+    lab.call(AlterPartitionReassignments(reassignments=moves), replies.ReassignmentsAltered)
+    lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
     lab.unregister(3)
     for number in range(5):
         now = lab.partition("t", number)
@@ -84,9 +84,9 @@ def test_the_recommended_commands_do_not_rely_on_unregistered_brokers() -> None:
     lab.fence(2, 3)
     lab.unregister(2)
     with pytest.raises(InvalidRequestError, match=r"reassign t --move-off 3`, `.* elect --unclean"):
-        lab.ask(UnregisterBrokerRequest(node_id=3), replies.Done)
+        lab.call(UnregisterBrokerRequest(node_id=3), replies.Done)
     move = Reassignment(topic="t", partition=0, replicas=(1,))
-    lab.ask(AlterPartitionReassignments(reassignments=(move,)), replies.ReassignmentsAltered)
-    lab.ask(ElectLeaders(unclean=True), replies.LeadersElected)
+    lab.call(AlterPartitionReassignments(reassignments=(move,)), replies.ReassignmentsAltered)
+    lab.call(ElectLeaders(unclean=True), replies.LeadersElected)
     lab.unregister(3)
     assert lab.partition("t").leader == 1

@@ -12,7 +12,7 @@ from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
 from ottla.retries.record_log_lines import RecordLogLines
 from ottla.testing import TestApp
-from ottla.testing.memory_cluster import StillClock
+from ottla.testing.memory_cluster import ManualClock
 from ottla.v1 import common_pb2
 from tests.ottla.app.harness import Harness, Process
 
@@ -112,7 +112,7 @@ def test_omitted_attempts_are_counted_without_a_later_failure(caplog: pytest.Log
 def test_only_a_node_omits_records_given_up_without_an_exception(
     caplog: pytest.LogCaptureFixture, in_app: bool
 ) -> None:
-    lines = RecordLogLines("orders-0", StillClock(), in_app=in_app)
+    lines = RecordLogLines("orders-0", ManualClock(), in_app=in_app)
     for offset in range(50):
         lines.given_up(offset, 1, "by hand")
     lines.report_omitted(is_last=True)

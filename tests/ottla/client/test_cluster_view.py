@@ -29,7 +29,7 @@ def asked(*stale: bool) -> tuple[int, int]:
             node_id, is_stale = next(answers)
             return pb.GetMetadataResponse(controller_id=node_id, stale=is_stale)
 
-        reply = await view.ask(answer)
+        reply = await view.call(answer)
         await view.close_channels()
         return reply.controller_id, count
 
@@ -55,7 +55,7 @@ def test_the_next_node_is_asked_when_one_shuts_down_during_the_call() -> None:
                 raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata())
             return pb.GetMetadataResponse(controller_id=2)
 
-        assert (await view.ask(answer)).controller_id == 2
+        assert (await view.call(answer)).controller_id == 2
         await view.close_channels()
 
     asyncio.run(run())
@@ -95,5 +95,5 @@ def test_metadata_requests_for_many_topics_stay_within_the_node_limit(monkeypatc
         await view.refresh(names)
         assert view.topics.keys() == set(names)
 
-    monkeypatch.setattr(ClusterView, "ask", ask)
+    monkeypatch.setattr(ClusterView, "call", ask)
     asyncio.run(run())

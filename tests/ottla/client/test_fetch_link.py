@@ -4,11 +4,11 @@ import asyncio
 
 import grpc.aio
 
-from ottla.client.fetching.fetch_link import PARTITIONS_AT_ONCE, FetchLink
+from ottla.client.fetching.fetch_link import MAX_PARTITIONS_PER_MESSAGE, FetchLink
 
 
 def test_many_partitions_are_subscribed_to_in_several_messages() -> None:
-    many = 2 * PARTITIONS_AT_ONCE + 1
+    many = 2 * MAX_PARTITIONS_PER_MESSAGE + 1
 
     async def run() -> None:
         async with grpc.aio.insecure_channel("127.0.0.1:1") as channel:
@@ -21,7 +21,7 @@ def test_many_partitions_are_subscribed_to_in_several_messages() -> None:
             while link._subscribe or link._unsubscribe:
                 link._wake.clear()
                 message = link._next_message(0)
-                assert max(len(message.subscribe), len(message.unsubscribe)) <= PARTITIONS_AT_ONCE
+                assert max(len(message.subscribe), len(message.unsubscribe)) <= MAX_PARTITIONS_PER_MESSAGE
                 subscribed -= {each.partition for each in message.unsubscribe}
                 subscribed |= {each.partition for each in message.subscribe}
                 said += 1

@@ -51,7 +51,7 @@ class Coordinator:
             self.member, stand_in, stand_in, stand_in, stand_in, auto_commit_interval_s=None, metadata_max_age_s=30.0
         )
 
-    async def ask(self, attempt: Any, _refusal: Any, **_times: Any) -> Any:
+    async def call(self, attempt: Any, _refusal: Any, **_times: Any) -> Any:
         return await attempt(self, 1.0)
 
     async def ConsumerGroupHeartbeat(

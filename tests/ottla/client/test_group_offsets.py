@@ -22,7 +22,7 @@ class Coordinator:
         self.positions: dict[str, int] = {}
         self.may_answer = asyncio.Event()
 
-    async def ask(self, attempt: Any, _refusal: Any, **_times: Any) -> None:
+    async def call(self, attempt: Any, _refusal: Any, **_times: Any) -> None:
         """Replaces the link: records the request that the attempt would send."""
 
         class Stub:

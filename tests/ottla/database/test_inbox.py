@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from ottla.app.handlers.message import Message
 from ottla.database import Inbox
 from ottla.database.errors import DatabaseError
-from ottla.database.inbox import PURGE_EVERY, PURGED_AT_ONCE
+from ottla.database.inbox import MAX_ROWS_PER_PURGE, PURGE_EVERY
 from ottla.database.tables import inbox as table
 
 payments = Table("payments", MetaData(), Column("number", Integer, nullable=False))
@@ -107,14 +107,14 @@ def test_workers_with_the_same_messages_have_one_effect_for_each(engine: Engine)
 def test_old_rows_are_deleted_during_use(engine: Engine) -> None:
     old = datetime.now(UTC) - timedelta(days=8)
     with engine.begin() as connection:
-        numbers = range(PURGED_AT_ONCE + 1)
+        numbers = range(MAX_ROWS_PER_PURGE + 1)
         rows = [{"group_id": "billing", "message_id": f"old-{n:04}", "seen_at": old} for n in numbers]
         connection.execute(insert(table), rows)
     inbox = Inbox("billing", keep=timedelta(days=7))
     with engine.begin() as connection:
         assert inbox.first_time(connection, message(1000))
         left = connection.scalars(select(table.c.message_id).order_by("message_id")).all()
-        assert left == [f"old-{PURGED_AT_ONCE:04}", message(1000).id]
+        assert left == [f"old-{MAX_ROWS_PER_PURGE:04}", message(1000).id]
         for number in range(PURGE_EVERY):
             assert inbox.first_time(connection, message(2000 + number))
         assert connection.scalar(select(func.count()).select_from(table)) == PURGE_EVERY + 1

@@ -34,19 +34,19 @@ class LostMetadata:
     async def make(self, topic: str, *replicas: int, records: int = 3, configs: dict[str, str] | None = None) -> None:
         """Create a topic with one partition, and write acknowledged records to it."""
         wanted = NewTopic(name=topic, assignments=(replicas,), configs=configs or {})
-        await self.ask(CreateTopics(topics=(wanted,)), lambda: self.knows(topic, replicas))
+        await self.call(CreateTopics(topics=(wanted,)), lambda: self.knows(topic, replicas))
         await self.send(topic, *(f"{topic}/{number}" for number in range(records)))
 
     async def delete(self, topic: str) -> None:
         """Delete a topic."""
-        await self.ask(DeleteTopics(names=(topic,)), lambda: not self.knows(topic, ()))
+        await self.call(DeleteTopics(names=(topic,)), lambda: not self.knows(topic, ()))
 
     async def move(self, topic: str, *replicas: int) -> None:
         """Reassign a topic's partition, and wait until the move is complete."""
         wanted = Reassignment(topic=topic, partition=0, replicas=replicas)
-        await self.ask(AlterPartitionReassignments(reassignments=(wanted,)), lambda: self.knows(topic, replicas))
+        await self.call(AlterPartitionReassignments(reassignments=(wanted,)), lambda: self.knows(topic, replicas))
 
-    async def ask(self, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
+    async def call(self, request: ControllerRequest, done) -> None:  # type: ignore[no-untyped-def]
         """Send the request to a live node repeatedly, until `done()` holds."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + LIMIT_S

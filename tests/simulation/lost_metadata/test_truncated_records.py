@@ -22,7 +22,7 @@ async def _elect_uncleanly(lab: LostMetadata) -> None:
     await lab.send("orders", *NEW)
     await lab.stop(1, power_loss=True)
     await lab.join(2)
-    await lab.ask(ElectLeaders(unclean=True), lambda: lab.leader("orders") == 2)
+    await lab.call(ElectLeaders(unclean=True), lambda: lab.leader("orders") == 2)
 
 
 @pytest.mark.parametrize("seed", seeds(4))
@@ -124,7 +124,7 @@ def test_a_node_that_was_restored_from_an_older_copy_does_not_lead() -> None:
         await asyncio.sleep(5)
         assert lab.leader("orders") == -1
         assert lab.values(intact, "orders") == [*OLD, *NEW]
-        await lab.ask(ElectLeaders(unclean=True), lambda: lab.leader("orders") >= 0)
+        await lab.call(ElectLeaders(unclean=True), lambda: lab.leader("orders") >= 0)
         await lab.in_sync("orders")
         assert lab.values(intact, "orders") + (await stray(intact)).get("orders", []) == [*OLD, *NEW]
 

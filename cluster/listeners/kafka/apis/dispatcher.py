@@ -10,7 +10,7 @@ from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
 from ottla.cluster.listeners.kafka.features import features
 from ottla.cluster.listeners.kafka.idle_polls import PollRequest
 from ottla.cluster.listeners.kafka.request import (
-    AT_ONCE_BYTES,
+    MAX_BYTES_PER_STEP,
     Client,
     ClientSoftware,
     KafkaApi,
@@ -96,7 +96,7 @@ class ApiDispatcher:
             asked = PollRequest(frame, header.body_at)
             work = self._fetch.answer(client, request, mute, asked)
             pieces = await (work if self._quotas.none else self._quotas.timed(client.caller, work))
-            if len(frame) > AT_ONCE_BYTES:
+            if len(frame) > MAX_BYTES_PER_STEP:
                 lists = [*long_lists(request)]
                 del request
                 await clear_in_pieces(*lists)

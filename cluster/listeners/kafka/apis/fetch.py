@@ -17,8 +17,8 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     FetchSession,
     FetchSessions,
     PartitionKey,
+    RequestedPartition,
     SentPartition,
-    WantedPartition,
 )
 from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S, IdlePolls, PollRequest
 from ottla.cluster.listeners.kafka.racks import Racks
@@ -37,7 +37,7 @@ from ottla.wire.messages.fetch import FetchRequest, FetchTopic, ForgottenTopic
 
 MAX_RESPONSE_BYTES = 55 << 20
 """Default of Kafka's broker setting fetch.max.bytes."""
-AT_ONCE = 1000
+MAX_PARTITIONS_PER_STEP = 1000
 """A response with more partitions is encoded in a thread, since that takes 5 ms."""
 EMPTY = memoryview(b"")
 ANY_REPLICA_FROM = 11
@@ -108,11 +108,11 @@ class KafkaFetch:
                 throttle_ms=throttle_ms(throttle_s),
             )
 
-        pieces = encoded() if len(results) <= AT_ONCE else await run_in_cpu_thread(encoded)
+        pieces = encoded() if len(results) <= MAX_PARTITIONS_PER_STEP else await run_in_cpu_thread(encoded)
         answered_all = session is None and len(read) == len(partitions)
         if asked is not None and client.connection is not None and (answered_all or not results):
             client.connection.quiet = self.quiet.remember(client.caller, asked, request, session, read, pieces)
-        if len(results) > AT_ONCE:
+        if len(results) > MAX_PARTITIONS_PER_STEP:
             lists: list[list[Any]] = [list(partitions), list(results), list(read)]
             del partitions, results, read
             await clear_in_pieces(*lists)
@@ -120,7 +120,7 @@ class KafkaFetch:
 
     async def _partitions(
         self, request: FetchRequest, principal: str
-    ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, WantedPartition]]]:
+    ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, RequestedPartition]]]:
         """Return the partitions to read and their session. Raises session errors and WireError."""
         wanted = await collect_in_pieces(_requested_partitions(request.topics))
         if len(wanted) > PARTITIONS_MAX:
@@ -136,7 +136,7 @@ class KafkaFetch:
         return session, list(session.wanted.items())
 
     async def _read(
-        self, partitions: Sequence[tuple[PartitionKey, WantedPartition]], request: FetchRequest, client: Client
+        self, partitions: Sequence[tuple[PartitionKey, RequestedPartition]], request: FetchRequest, client: Client
     ) -> tuple[Sequence[tuple[PartitionKey, PartitionFetched]], Sequence[tuple[FetchPosition, Fetched]]]:
         """Return the response for each partition, and the data that was read for it."""
         by_id = client.api_version >= TOPIC_IDS
@@ -186,12 +186,12 @@ def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched
     return session.must_send(key, now, len(found.records)) or found.preferred_read_replica >= 0
 
 
-def _requested_partitions(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, WantedPartition]]:
+def _requested_partitions(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, RequestedPartition]]:
     for topic in topics:
         for each in topic.partitions:
             yield (
                 PartitionKey(topic.topic, topic.topic_id, each.partition),
-                WantedPartition(each.fetch_offset, each.current_leader_epoch, each.partition_max_bytes),
+                RequestedPartition(each.fetch_offset, each.current_leader_epoch, each.partition_max_bytes),
             )
 
 

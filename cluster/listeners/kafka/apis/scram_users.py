@@ -2,7 +2,7 @@
 
 from ottla.cluster.event_loop.yield_budget import collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
-from ottla.cluster.services.scram_users import DescribedUser, ScramUserService, WantedCredential
+from ottla.cluster.services.scram_users import DescribedUser, RequestedCredential, ScramUserService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.wire.codec import encoded
@@ -31,10 +31,12 @@ class KafkaScramUsers:
         self, client: Client, request: alter.AlterUserScramCredentialsRequest
     ) -> alter.AlterUserScramCredentialsResponse:
         """Answer AlterUserScramCredentials with one result for each user."""
-        wanted = await map_in_pieces(request.deletions, lambda each: WantedCredential(each.name, each.mechanism))
+        wanted = await map_in_pieces(request.deletions, lambda each: RequestedCredential(each.name, each.mechanism))
         wanted += await map_in_pieces(
             request.upsertions,
-            lambda each: WantedCredential(each.name, each.mechanism, each.iterations, each.salt, each.salted_password),
+            lambda each: RequestedCredential(
+                each.name, each.mechanism, each.iterations, each.salt, each.salted_password
+            ),
         )
         try:
             outcomes = await self._users.alter_users(client.caller, wanted, None)

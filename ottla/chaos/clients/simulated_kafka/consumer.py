@@ -100,7 +100,7 @@ class SimKafkaConsumer:
             topics=(FetchTopic(topic=self._setup.topic, partitions=(wanted,)),),
             rack_id=FOLLOWER_RACK if self._setup.kind == "kafka-follower" else "",
         )
-        response = await self._router.pool.ask(node, request, FetchResponse, 12, TIMEOUT_S)
+        response = await self._router.pool.call(node, request, FetchResponse, 12, TIMEOUT_S)
         check(response.error_code, None, "Fetch")
         (found,) = response.responses[0].partitions
         if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and node == leader:

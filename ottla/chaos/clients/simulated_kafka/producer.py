@@ -112,7 +112,7 @@ class _BatchSender:
             self._unsent[:0] = self._begin_epoch()
             self._state = "draining"
         if self._is_idempotent and self._producer_id < 0:
-            response = await self._router.ask_any(InitProducerIdRequest(), InitProducerIdResponse, 4)
+            response = await self._router.call_any(InitProducerIdRequest(), InitProducerIdResponse, 4)
             check(response.error_code, None, "InitProducerId")
             self._producer_id = response.producer_id
         leader, _ = await self._router.leader(self._partition)

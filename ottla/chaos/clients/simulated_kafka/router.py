@@ -29,26 +29,26 @@ class KafkaRouter:
         self._leaders: dict[int, tuple[int, int]] = {}
         self._coordinator: int | None = None
 
-    async def ask_any(self, request: Request, response: type[R], version: int) -> R:
+    async def call_any(self, request: Request, response: type[R], version: int) -> R:
         """Send a request to a random node."""
-        return await self.pool.ask(self._rng.choice(list(self.pool.addresses)), request, response, version, TIMEOUT_S)
+        return await self.pool.call(self._rng.choice(list(self.pool.addresses)), request, response, version, TIMEOUT_S)
 
     async def ask_coordinator(
         self, request: Request, response: type[R], version: int, timeout_s: float = TIMEOUT_S
     ) -> R:
         """Send a request to the coordinator of the client's group."""
         if self._coordinator is None:
-            found = await self.ask_any(FindCoordinatorRequest(key=self._setup.group), FindCoordinatorResponse, 3)
+            found = await self.call_any(FindCoordinatorRequest(key=self._setup.group), FindCoordinatorResponse, 3)
             check(found.error_code, found.error_message, "FindCoordinator")
             self._coordinator = found.node_id
-        return await self.pool.ask(self._coordinator, request, response, version, timeout_s)
+        return await self.pool.call(self._coordinator, request, response, version, timeout_s)
 
     async def leader(self, partition: int) -> tuple[int, int]:
         """Return the leader of a partition and its epoch."""
         if partition not in self._leaders:
             topics = (MetadataRequestTopic(name=self._setup.topic),)
             request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
-            (found,) = (await self.ask_any(request, MetadataResponse, 12)).topics
+            (found,) = (await self.call_any(request, MetadataResponse, 12)).topics
             for each in found.partitions:
                 if each.leader_id >= 0:
                     self._leaders.setdefault(each.partition_index, (each.leader_id, each.leader_epoch))

@@ -55,7 +55,7 @@ class OneNode(NamedTuple):
 
     async def ask_api(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
         data = b"" if body is None else json.dumps(body).encode()
-        response = await self.site.ask(f"/api/v1{path}", {"Content-Type": "application/json"}, method, data)
+        response = await self.site.call(f"/api/v1{path}", {"Content-Type": "application/json"}, method, data)
         return response.status, json.loads(response.body)
 
 
@@ -85,13 +85,13 @@ async def one_node(folder: Path, *settings: str) -> AsyncIterator[OneNode]:
 def test_without_lab_enable_the_page_is_absent_and_users_and_peers_are_refused(tmp_path: Path) -> None:
     async def scenario() -> None:
         async with one_node(tmp_path) as one:
-            assert (await one.site.ask("/lab")).status == 404
+            assert (await one.site.call("/lab")).status == 404
             for method, path, body in [("GET", "/lab", None), *ACTIONS]:
                 _, refusal = await one.ask_api(method, path, body)
                 assert "lab.enable=true" in refusal["error"], path
             assert one.node.broker is not None
             with pytest.raises(PolicyViolationError, match=r"lab\.enable"):
-                await one.node.broker.rpc.endpoints["Lab"].ask(1, LabCommand(LabFault(1, "isolate")), LIMIT_S)
+                await one.node.broker.rpc.endpoints["Lab"].call(1, LabCommand(LabFault(1, "isolate")), LIMIT_S)
 
     asyncio.run(scenario())
 
@@ -154,7 +154,7 @@ def test_every_listener_logs_a_slow_disk_as_the_stage_fsync(tmp_path: Path, monk
                 await grpc.send_and_wait("orders", b"a")
                 await kafka.send_and_wait("orders", b"b")
                 body = json.dumps({"topic": "orders", "records": [{"value": "Yw=="}]}).encode()
-                await one.site.ask(
+                await one.site.call(
                     "/ottla.v1.MessagingService/Publish", {"Content-Type": "application/json"}, "POST", body
                 )
                 one.platform.impairments.set_fault(1, [])

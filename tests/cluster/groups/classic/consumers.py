@@ -21,7 +21,7 @@ class World(Protocol):
 
     partitions: int
 
-    def ask(self, consumer: "Consumer", kind: str, request: Request) -> None: ...
+    def call(self, consumer: "Consumer", kind: str, request: Request) -> None: ...
 
     def wake(self, consumer: "Consumer", after_ms: int) -> None: ...
 
@@ -84,7 +84,7 @@ class Consumer:
 
     def _ask(self, kind: str, more: Request) -> None:
         base = {"member_id": self.member_id, "generation": self.generation}
-        self.world.ask(self, kind, {**base, "instance": self.instance, **more})
+        self.world.call(self, kind, {**base, "instance": self.instance, **more})
 
     def _join(self) -> None:
         # Invalidate the wake-ups that were scheduled earlier.

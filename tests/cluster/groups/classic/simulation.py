@@ -120,7 +120,7 @@ class Simulation:
     def _lost(self) -> bool:
         return self.faults and self.rng.random() < 0.03
 
-    def ask(self, consumer: Consumer, kind: str, request: Request) -> None:
+    def call(self, consumer: Consumer, kind: str, request: Request) -> None:
         connection = consumer.connection
         line = (consumer.name, connection)
         arrival = max(self.now_ms + self._network_ms(), self._arrival_ms.get(line, 0))

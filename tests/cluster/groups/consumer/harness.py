@@ -123,8 +123,8 @@ class Harness:
         self.coordinator.replay(step.records)
         for pending_reply, answer in step.answers:
             self.answers[pending_reply] = answer
-        if step.kept is not None:
-            self.perform(step.kept())
+        if step.on_commit is not None:
+            self.perform(step.on_commit())
 
     def commit(self) -> None:
         """Commit all held steps."""
@@ -138,8 +138,8 @@ class Harness:
         del self.log[len(self.log) - len(step.records) :]
         for pending_reply, _ in step.answers:
             self.answers[pending_reply] = cause
-        if step.lost is not None:
-            self.perform(step.lost(cause))
+        if step.on_failure is not None:
+            self.perform(step.on_failure(cause))
 
     def reload(self) -> None:
         """Load a new coordinator from the log, without the uncommitted records."""

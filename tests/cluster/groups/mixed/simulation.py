@@ -27,8 +27,8 @@ class BridgeWorld(BridgeHarness):
         cause = CoordinatorNotAvailableError("too few replicas")
         for pending_reply, _ in step.answers:
             self.answers[pending_reply] = cause
-        if step.lost is not None:
-            self.perform(step.lost(cause))
+        if step.on_failure is not None:
+            self.perform(step.on_failure(cause))
 
 
 class BridgeSimulation(Simulation):

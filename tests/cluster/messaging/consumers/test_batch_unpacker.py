@@ -6,14 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.logging.repeated_lines import RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.node_log import get_logger
 from ottla.records.compression import Compression
 from ottla.records.record import encode_batch
 
-AT_ONCE, BATCHES_AT_ONCE = 5, 3
+MAX_RECORDS_PER_STEP, MAX_BATCHES_PER_STEP = 5, 3
 
 
 def batches(sizes: list[int], compression: Compression = Compression.NONE) -> bytes:
@@ -28,7 +28,7 @@ def batches(sizes: list[int], compression: Compression = Compression.NONE) -> by
 
 async def unpacked(data: bytes, offset: int) -> list[list[int]]:
     """Return the offsets of the records, grouped as the unpacker returns them."""
-    taking, found = BatchUnpacker(data, offset, "t-0", RepeatedLines(get_logger("test"))), []
+    taking, found = BatchUnpacker(data, offset, "t-0", RateLimitedLogger(get_logger("test"))), []
     while records := await taking.next():
         assert all(each.value == b"%d" % each.offset for each in records)
         found.append([each.offset for each in records])
@@ -40,11 +40,11 @@ async def unpacked(data: bytes, offset: int) -> list[list[int]]:
 )
 def test_records_from_an_offset_are_returned_in_order(sizes: list[int], offset: int, compression: Compression) -> None:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(batch_unpacker, "AT_ONCE", AT_ONCE)
-        patch.setattr(batch_unpacker, "BATCHES_AT_ONCE", BATCHES_AT_ONCE)
+        patch.setattr(batch_unpacker, "MAX_RECORDS_PER_STEP", MAX_RECORDS_PER_STEP)
+        patch.setattr(batch_unpacker, "MAX_BATCHES_PER_STEP", MAX_BATCHES_PER_STEP)
         found = asyncio.run(unpacked(batches(sizes, compression), offset))
     assert [each for some in found for each in some] == list(range(offset, sum(sizes)))
-    assert all(len(some) <= AT_ONCE for some in found)
+    assert all(len(some) <= MAX_RECORDS_PER_STEP for some in found)
 
 
 def test_small_batches_come_together() -> None:

@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.messaging.consumers.join_limiter import AT_ONCE, LONGEST_S, JoinLimiter
+from ottla.cluster.messaging.consumers.join_limiter import LONGEST_S, MAX_CONCURRENT_JOINS, JoinLimiter
 from ottla.lab.loop import simulate
 
 
@@ -19,17 +19,19 @@ def test_concurrent_joins_are_limited() -> None:
     async def run() -> list[float]:
         join_limiter, done = JoinLimiter(), list[float]()
         began_s = asyncio.get_running_loop().time()
-        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(3 * AT_ONCE)))
+        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(3 * MAX_CONCURRENT_JOINS)))
         return [each - began_s for each in done]
 
     took = simulate(run())
-    assert took == pytest.approx([0.1] * AT_ONCE + [0.2] * AT_ONCE + [0.3] * AT_ONCE, abs=0.01)
+    assert took == pytest.approx(
+        [0.1] * MAX_CONCURRENT_JOINS + [0.2] * MAX_CONCURRENT_JOINS + [0.3] * MAX_CONCURRENT_JOINS, abs=0.01
+    )
 
 
 def test_a_hanging_join_delays_others_only_briefly() -> None:
     async def run() -> tuple[float, float]:
         join_limiter, done, loop = JoinLimiter(), list[float](), asyncio.get_running_loop()
-        hanging = [loop.create_task(passing(join_limiter, 3600, [])) for _ in range(AT_ONCE)]
+        hanging = [loop.create_task(passing(join_limiter, 3600, [])) for _ in range(MAX_CONCURRENT_JOINS)]
         await asyncio.sleep(0)
         began_s = loop.time()
         await passing(join_limiter, 0.0, done)
@@ -39,7 +41,7 @@ def test_a_hanging_join_delays_others_only_briefly() -> None:
         await asyncio.wait(hanging)
         # Each slot is released only once, so the number of slots has not grown.
         began_s = loop.time()
-        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(2 * AT_ONCE)))
+        await asyncio.gather(*(passing(join_limiter, 0.1, done) for _ in range(2 * MAX_CONCURRENT_JOINS)))
         return first_s, loop.time() - began_s
 
     first_s, both_s = simulate(run())
@@ -50,7 +52,7 @@ def test_a_hanging_join_delays_others_only_briefly() -> None:
 def test_a_queued_join_can_time_out() -> None:
     async def run() -> None:
         join_limiter, loop = JoinLimiter(), asyncio.get_running_loop()
-        busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(AT_ONCE)]
+        busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(MAX_CONCURRENT_JOINS)]
         await asyncio.sleep(0)
         with pytest.raises(TimeoutError):
             async with join_limiter.turn(max_wait_s=0.1):

@@ -29,7 +29,7 @@ class Leaders:
         self.asked: list[int] = []
         self._start, self._end = start, end
 
-    async def ask(self, question: GetOffsetRange | ReadBatches) -> LeaderAnswer:
+    async def call(self, question: GetOffsetRange | ReadBatches) -> LeaderAnswer:
         if isinstance(question, GetOffsetRange):
             return LeaderAnswer(start=self._start, end=self._end)
         self.asked.append(question.offset)
@@ -83,7 +83,7 @@ class Node:
         self.lines = None
         self.incarnation = SimpleNamespace(node_id=1)
         self.admin = SimpleNamespace(image=SimpleNamespace(partition=lambda *_: self))
-        self.leaders = SimpleNamespace(ask=self.ask)
+        self.leaders = SimpleNamespace(ask=self.call)
         self.fetch = SimpleNamespace(partition=lambda *_: self.replica, read=self.read)
 
     def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:
@@ -92,7 +92,7 @@ class Node:
             raise InterruptedError
         return Fetched("t", 0, None, self.replica.high_watermark, next_offset=request.offset)
 
-    async def ask(self, _question: ReadBatches) -> LeaderAnswer:
+    async def call(self, _question: ReadBatches) -> LeaderAnswer:
         raise LookupError
 
 

@@ -129,8 +129,8 @@ def test_a_failed_write_of_a_delivery_is_retried() -> None:
     log.take(1, 200)
     name = str(DelayKey(WHERE, 1))
     (step,) = FinishDelay(str(WHERE), [name]).steps(log.machine, NOW)
-    assert step.lost is not None
-    assert step.lost(CoordinatorNotAvailableError("too few replicas")) == CoordinatorStep()
+    assert step.on_failure is not None
+    assert step.on_failure(CoordinatorNotAvailableError("too few replicas")) == CoordinatorStep()
     assert name in log.machine.waiting
     agadelay_ms = log.machine.next_deadline_ms(str(WHERE))
     assert agadelay_ms == NOW.now_ms + FORGET_AGAIN_MS

@@ -43,7 +43,7 @@ def record_events(node: SecuredNode, monkeypatch: pytest.MonkeyPatch) -> list[Au
 
 async def reset(node: SecuredNode, offset: int) -> None:
     topic = OffsetCommitRequestTopic(name="orders", partitions=(OffsetCommitRequestPartition(committed_offset=offset),))
-    response = await node.ask(OffsetCommitRequest(group_id="billing", topics=(topic,)), 8)
+    response = await node.call(OffsetCommitRequest(group_id="billing", topics=(topic,)), 8)
     assert response.topics[0].partitions[0].error_code == ErrorCode.NONE
 
 

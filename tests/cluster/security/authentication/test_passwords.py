@@ -21,7 +21,7 @@ from tests.callers import ANYBODY
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic, image_of
 
 SHA_256 = ScramMechanism.SCRAM_SHA_256
-AT_ONCE = SaslSettings(("PLAIN",), failure_delay_ms=0)
+NO_DELAY = SaslSettings(("PLAIN",), failure_delay_ms=0)
 
 
 def users_of(metadata: MetadataCache) -> StoredUsers:
@@ -115,7 +115,7 @@ def test_an_unknown_user_costs_the_same_and_gets_the_same_answer() -> None:
         return str(raised.value), [(call.args[0], call.args[3]) for call in work.call_args_list]
 
     async def run() -> None:
-        lab = LoginsLab(AT_ONCE)
+        lab = LoginsLab(NO_DELAY)
         said, work = await refusal(lab, "anna")
         assert work == [("sha256", 4096)]
         assert await refusal(lab, "typed-my-password-here") == (said, work)
@@ -127,7 +127,7 @@ def test_an_unknown_user_costs_the_same_and_gets_the_same_answer() -> None:
 
 def test_a_checked_password_is_remembered_until_it_changes() -> None:
     async def run() -> None:
-        lab = LoginsLab(AT_ONCE)
+        lab = LoginsLab(NO_DELAY)
         header = basic("anna", "anna-secret")
         with patch("hashlib.pbkdf2_hmac", wraps=hashlib.pbkdf2_hmac) as work:
             logins = await asyncio.gather(*(lab.authenticator.check_header(ANYBODY, it, header) for it in "aab"))
@@ -165,7 +165,7 @@ def test_the_formats_of_credentials() -> None:
 
 def test_the_connection_of_somebody_else_gives_no_free_guesses() -> None:
     async def run() -> None:
-        lab, right = LoginsLab(AT_ONCE), basic("anna", "anna-secret")
+        lab, right = LoginsLab(NO_DELAY), basic("anna", "anna-secret")
         for connection in ("shared", "own"):
             await lab.authenticator.check_header(ANYBODY, connection, right)
         with patch.object(lab.node.limiter, "checking", side_effect=LoginUnavailableError("too many")):

@@ -50,22 +50,22 @@ class Wire:
     async def frame(self) -> bytes:
         return await self.reader.readexactly(LENGTH.unpack(await self.reader.readexactly(4))[0])
 
-    async def ask(self, request: Request, kind: type[R], version: int = 1) -> R:
+    async def call(self, request: Request, kind: type[R], version: int = 1) -> R:
         self.writer.write(framed(request.API_KEY, version, 1, bytes(encode(request, version, False)), flexible=False))
         return decode(kind, version, False, memoryview(await self.frame())[4:])
 
     async def handshake(self, mechanism: str = "PLAIN", version: int = 1) -> int:
-        return (await self.ask(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, version)).error_code
+        return (await self.call(SaslHandshakeRequest(mechanism=mechanism), SaslHandshakeResponse, version)).error_code
 
     async def send(self, message: bytes) -> SaslAuthenticateResponse:
-        return await self.ask(SaslAuthenticateRequest(auth_bytes=message), SaslAuthenticateResponse)
+        return await self.call(SaslAuthenticateRequest(auth_bytes=message), SaslAuthenticateResponse)
 
     async def log_in(self, message: bytes = ANNA, mechanism: str = "PLAIN") -> SaslAuthenticateResponse:
         assert await self.handshake(mechanism) == 0
         return await self.send(message)
 
     async def work(self, group: str = "g") -> None:
-        await self.ask(HeartbeatRequest(group_id=group), HeartbeatResponse)
+        await self.call(HeartbeatRequest(group_id=group), HeartbeatResponse)
 
     async def rest(self) -> bytes:
         """Wait until the node closes the connection."""
@@ -141,7 +141,7 @@ def test_invalid_steps_get_kafkas_error_and_a_closed_connection() -> None:
     async def run() -> None:
         async with sasl_lab() as lab:
             unknown, early, twice, wrong, versions = wires = [await lab.connect() for _ in range(5)]
-            offer = await unknown.ask(SaslHandshakeRequest(mechanism="GSSAPI"), SaslHandshakeResponse)
+            offer = await unknown.call(SaslHandshakeRequest(mechanism="GSSAPI"), SaslHandshakeResponse)
             assert (offer.error_code, offer.mechanisms) == (ErrorCode.UNSUPPORTED_SASL_MECHANISM, QUICK.mechanisms)
             assert (await early.send(ANNA)).error_code == ErrorCode.ILLEGAL_SASL_STATE
             assert [await twice.handshake(), await twice.handshake()] == [0, ErrorCode.ILLEGAL_SASL_STATE]
@@ -152,7 +152,7 @@ def test_invalid_steps_get_kafkas_error_and_a_closed_connection() -> None:
             refusal = decode(SaslAuthenticateResponse, 1, False, memoryview(await wrong.frame())[4:])
             assert refusal.error_code == ErrorCode.SASL_AUTHENTICATION_FAILED
             for _ in range(4):
-                await versions.ask(ApiVersionsRequest(), ApiVersionsResponse)
+                await versions.call(ApiVersionsRequest(), ApiVersionsResponse)
             versions.writer.write(framed(18, 0, 1, b"", flexible=False))
             assert [await each.rest() for each in wires] == [b""] * 5
             assert lab.served == []

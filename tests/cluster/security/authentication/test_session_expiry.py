@@ -109,14 +109,14 @@ def test_a_fetch_gets_no_records_that_are_appended_after_the_expiry(fetch: str) 
             connection.quiet.wait_s = LONG_S
             if fetch == "after the expiry":
                 expire(listener)
-                consumer.ask(1)
+                consumer.call(1)
             else:
-                consumer.ask(1, int(LONG_S * 1000)) if fetch == "first" else consumer.ask(1)
+                consumer.call(1, int(LONG_S * 1000)) if fetch == "first" else consumer.call(1)
                 await until_it_waits(partition)
                 expire(listener)
                 append(partition, b"secret")
                 assert not records(await consumer.answer())
-                consumer.ask(1)
+                consumer.call(1)
             assert await wire.rest() == b""
 
     asyncio.run(with_listener(use, lookup=lambda *_: partition))

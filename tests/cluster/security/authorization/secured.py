@@ -90,12 +90,12 @@ class SecuredNode(SimCluster):
             await asyncio.sleep(0.1)
         raise AssertionError("the group got no coordinator")
 
-    async def ask(self, request: Request, version: int = -1) -> Any:
+    async def call(self, request: Request, version: int = -1) -> Any:
         """Send a Kafka request, by default in its last version."""
         kind = type(request)
         response = getattr(import_module(kind.__module__), kind.__name__.removesuffix("Request") + "Response")
         with closing(await self.channels.connect_kafka(self.node(1).kafka.address)) as connection:
-            return await connection.ask(request, response, kind.VERSIONS[1] if version < 0 else version)
+            return await connection.call(request, response, kind.VERSIONS[1] if version < 0 else version)
 
     def open_call(self, name: str, request: Message) -> Any:
         """Begin a gRPC call of any kind. `read` returns its responses."""
@@ -105,7 +105,7 @@ class SecuredNode(SimCluster):
         response: Any = GetMessageClass(method.output_type)
         return channel.unary_stream(path, type(request).SerializeToString, response.FromString)(request)
 
-    async def call(self, name: str, request: Message) -> Any:
+    async def call_grpc(self, name: str, request: Message) -> Any:
         return await self.open_call(name, request).read()
 
 

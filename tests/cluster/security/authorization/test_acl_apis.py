@@ -8,7 +8,7 @@ import pytest
 
 import ottla
 from ottla.cluster.security.caller import THIS_BROKER
-from ottla.cluster.services.scram_users import WantedCredential
+from ottla.cluster.services.scram_users import RequestedCredential
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import ANY, MATCH, Operation
 from ottla.kraft.metadata.client_quotas import USER, entity
@@ -57,15 +57,15 @@ def test_acls_are_created_described_and_deleted_as_in_kafka(version: int) -> Non
             await node.set_acls([allow(Operation.ALTER, CLUSTER)])
             valid = creation("orders"), creation("ord", PREFIXED), creation("*"), creation("other"), creation("orders")
             invalid = creation(""), creation("a", MATCH), creation("a", principal="anna")
-            created = await node.ask(CreateAclsRequest(creations=(*invalid, *valid)), version)
+            created = await node.call(CreateAclsRequest(creations=(*invalid, *valid)), version)
             assert [each.error_code for each in created.results] == [ErrorCode.INVALID_REQUEST] * 3 + [0] * 5
             anything = {"principal_filter": None, "host_filter": None, "operation": ANY, "permission_type": ANY}
             fields = {"resource_type_filter": 2, "resource_name_filter": "orders", **anything}
             for pattern_type, names in ((MATCH, ["orders", "ord", "*"]), (ANY, ["orders"]), (PREFIXED, [])):
-                found = await node.ask(DescribeAclsRequest(pattern_type_filter=pattern_type, **fields), version)  # type: ignore[arg-type]
+                found = await node.call(DescribeAclsRequest(pattern_type_filter=pattern_type, **fields), version)  # type: ignore[arg-type]
                 assert [(each.resource_name, len(each.acls)) for each in found.resources] == [(it, 1) for it in names]
             filters = tuple(DeleteAclsFilter(pattern_type_filter=each, **fields) for each in (0, MATCH))  # type: ignore[arg-type]
-            refused, deleted = (await node.ask(DeleteAclsRequest(filters=filters), version)).filter_results
+            refused, deleted = (await node.call(DeleteAclsRequest(filters=filters), version)).filter_results
             assert (refused.error_code, len(deleted.matching_acls)) == (ErrorCode.INVALID_REQUEST, 3)
             assert [each.name for each in node.broker.image.acls] == ["kafka-cluster", "other"]
 
@@ -92,15 +92,15 @@ def test_credentials_are_changed_user_by_user_and_never_those_of_a_super_user() 
                     *(upsertion("twice"), upsertion("twice")),
                 ),
             )
-            results = {each.user: each.error_code for each in (await node.ask(request)).results}
+            results = {each.user: each.error_code for each in (await node.call(request)).results}
             assert results == {"gone": 91, "anna": 0, "root": 31, "": 93, "weak": 93, "odd": 33, "twice": 92}
-            (anna,) = (await node.ask(DescribeUserScramCredentialsRequest(users=None))).results
+            (anna,) = (await node.call(DescribeUserScramCredentialsRequest(users=None))).results
             assert [(each.mechanism, each.iterations) for each in anna.credential_infos] == [(1, 4096), (2, 8192)]
             named = DescribeUserScramCredentialsRequest(
                 users=tuple(UserName(name=it) for it in ("bob", "anna", "anna"))
             )
-            assert [each.error_code for each in (await node.ask(named)).results] == [91, 92]
-            own = WantedCredential("root", 1, 4096, b"salt", b"salted")
+            assert [each.error_code for each in (await node.call(named)).results] == [91, 92]
+            own = RequestedCredential("root", 1, 4096, b"salt", b"salted")
             root = ANYBODY._replace(principal="User:root")
             assert await node.broker.users.alter_users(root, [own], None) == {"root": None}
             async with ottla.Admin(BOOTSTRAP) as admin:
@@ -136,7 +136,7 @@ def test_byte_rates_delay_the_grpc_clients_of_their_user(way: str, user: str, se
                         await (await producer.send("orders", bytes(10_000)))
                     else:
                         record = log_pb2.Record(value=bytes(10_000))
-                        await node.call("Publish", messaging_pb2.PublishRequest(topic="orders", records=[record]))
+                        await node.call_grpc("Publish", messaging_pb2.PublishRequest(topic="orders", records=[record]))
                     while way == "consumer" and not await consumer.poll(0.1):
                         pass
                 assert seconds <= asyncio.get_running_loop().time() - began_s < seconds + 5
@@ -149,15 +149,15 @@ def test_the_mutation_rate_refuses_changes_until_the_earlier_ones_are_paid_for()
         async with secured_node() as node:
             await set_quota(node, "controller_mutation_rate", 0.1)
             topics = [CreatableTopic(name=each, num_partitions=3, replication_factor=1) for each in "ab"]
-            first, second = [await node.ask(CreateTopicsRequest(topics=(each,))) for each in topics]
+            first, second = [await node.call(CreateTopicsRequest(topics=(each,))) for each in topics]
             assert [it.topics[0].error_code for it in (first, second)] == [0, ErrorCode.THROTTLING_QUOTA_EXCEEDED]
             assert 19_000 < second.throttle_time_ms <= 20_000
             deletion = admin_pb2.DeleteTopicsRequest(names=["a"])
             with pytest.raises(grpc.aio.AioRpcError) as caught:
-                await node.call("DeleteTopics", deletion)
+                await node.call_grpc("DeleteTopics", deletion)
             assert caught.value.code() is grpc.StatusCode.RESOURCE_EXHAUSTED
             await asyncio.sleep(20)
-            assert not (await node.call("DeleteTopics", deletion)).topics[0].HasField("error")
+            assert not (await node.call_grpc("DeleteTopics", deletion)).topics[0].HasField("error")
 
     simulate(run())
 
@@ -170,13 +170,13 @@ def test_the_mutation_rate_only_throttles_versions_that_do_not_know_its_error(is
     async def run() -> None:
         async with secured_node() as node:
             await set_quota(node, "controller_mutation_rate", 0.1)
-            await node.ask(creation("a"))
+            await node.call(creation("a"))
             growth = CreatePartitionsRequest(
                 topics=(CreatePartitionsTopic(name="a", count=4, assignments=None),), timeout_ms=5000
             )
-            created = await node.ask(creation("b"), 6 - is_old)
-            grown = await node.ask(growth, 3 - is_old)
-            deleted = await node.ask(DeleteTopicsRequest(topic_names=("a",), timeout_ms=5000), 5 - is_old)
+            created = await node.call(creation("b"), 6 - is_old)
+            grown = await node.call(growth, 3 - is_old)
+            deleted = await node.call(DeleteTopicsRequest(topic_names=("a",), timeout_ms=5000), 5 - is_old)
             codes = {result.error_code for result in (*created.topics, *grown.results, *deleted.responses)}
             assert codes == {ErrorCode.NONE if is_old else ErrorCode.THROTTLING_QUOTA_EXCEEDED}
             throttles_s = [round(response.throttle_time_ms / 1000) for response in (created, grown, deleted)]
@@ -191,9 +191,9 @@ def test_request_time_on_one_listener_throttles_the_user_on_the_other() -> None:
     async def run() -> None:
         async with secured_node() as node:
             await set_quota(node, "request_percentage", 0.001)
-            throttles = [(await node.ask(MetadataRequest(topics=None))).throttle_time_ms for _ in range(200)]
+            throttles = [(await node.call(MetadataRequest(topics=None))).throttle_time_ms for _ in range(200)]
             assert (throttles[0], throttles[-1]) == (0, 1000)
             with pytest.raises(grpc.aio.AioRpcError, match="exceeded its request_percentage"):
-                await node.call("GetMetadata", admin_pb2.GetMetadataRequest())
+                await node.call_grpc("GetMetadata", admin_pb2.GetMetadataRequest())
 
     simulate(run())

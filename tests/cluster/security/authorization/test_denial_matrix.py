@@ -128,7 +128,7 @@ def grpc_codes(message: Message) -> Iterator[int]:
 def ask_kafka(node: SecuredNode, api: ApiKey, version: int) -> Ask:
     async def ask(names: Mapping[ResourceKind, str], kind: ResourceKind) -> Answer:
         topic_id = node.broker.image.topics_by_name["orders"].topic_id
-        response = await node.ask(kafka_message(request_of(api), version, names, kind, topic_id), version)
+        response = await node.call(kafka_message(request_of(api), version, names, kind, topic_id), version)
         found = DENIALS.intersection(codes(response))
         if api is ApiKey.DESCRIBE_LOG_DIRS and version < 3 and not response.results:
             # These versions have no error code. Java's client takes an empty list for a denial.

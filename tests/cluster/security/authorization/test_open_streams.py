@@ -82,13 +82,13 @@ def test_a_member_raises_the_end_of_a_right(kind: ResourceKind, name: str, code:
     async def run() -> None:
         async with secured_node() as node:
             await node.set_acls(EVERYTHING)
-            await node.call("Publish", publication())
+            await node.call_grpc("Publish", publication())
             async with ottla.Consumer(BOOTSTRAP, group_id="billing") as consumer:
                 await consumer.subscribe(["orders"])
                 assert len(await poll_for(consumer, 2)) == 1
                 await node.add_acls(deny(Operation.READ, kind, name))
                 if kind is TOPIC:
-                    await node.call("Publish", publication())
+                    await node.call_grpc("Publish", publication())
                 with pytest.raises(ottla.BrokerError) as caught:
                     await poll_for(consumer, 10)
                 assert (caught.value.code, caught.value.retriable) == (code, False)
@@ -114,18 +114,18 @@ def test_consume_and_pull_deliver_nothing_after_the_end_of_a_right(topic: str) -
             stream = node.open_call(
                 "Consume", pb.ConsumeRequest(subscribe=pb.Subscription(group="billing", topics=["orders"]))
             )
-            await node.call("Publish", publication())
+            await node.call_grpc("Publish", publication())
             assert len(await next_records(stream)) == 1
-            (leased,) = (await node.call("Pull", pb.PullRequest(group="stock", topics=["orders"]))).records
+            (leased,) = (await node.call_grpc("Pull", pb.PullRequest(group="stock", topics=["orders"]))).records
             waiting = node.open_call("Pull", pb.PullRequest(group="stock"))
             await asyncio.sleep(0.5)
             await node.add_acls(
                 *(deny(Operation.READ, TOPIC, topic.replace("billing", it)) for it in ("billing", "stock"))
             )
-            await node.call("Publish", publication())
+            await node.call_grpc("Publish", publication())
             await denied(next_records(stream))
             assert "orders" not in await denied(waiting.read())
-            await denied(node.call("Acknowledge", pb.AcknowledgeRequest(group="stock", ack=[leased.ack_id])))
+            await denied(node.call_grpc("Acknowledge", pb.AcknowledgeRequest(group="stock", ack=[leased.ack_id])))
 
     simulate(run())
 
@@ -138,20 +138,20 @@ def test_a_node_creates_and_reads_nothing_that_its_client_may_not() -> None:
             await node.create("secret")
             await node.set_acls(EVERYTHING)
             for topic in ("secret", "orders"):
-                await node.call("Publish", publication(topic))
+                await node.call_grpc("Publish", publication(topic))
             await node.set_acls([allow(Operation.READ, TOPIC, "orders"), allow(Operation.READ, GROUP, "billing")])
             pull = pb.PullRequest(group="billing", topics=["orders"])
-            assert "billing.orders.retry-log" in await denied(node.call("Pull", pull))
+            assert "billing.orders.retry-log" in await denied(node.call_grpc("Pull", pull))
             await node.add_acls(
                 *(allow(each, TOPIC, "billing.orders.retry-log") for each in (Operation.READ, Operation.WRITE))
             )
-            assert "CREATE" in await denied(node.call("Pull", pull))
+            assert "CREATE" in await denied(node.call_grpc("Pull", pull))
             await grant_role(node, handler_acls(ANONYMOUS, "billing", ["orders"]))
             with pytest.raises(grpc.aio.AioRpcError, match="no topic matches"):
-                await node.call("Consume", subscription("s.*t"))
+                await node.call_grpc("Consume", subscription("s.*t"))
             await node.add_acls(allow(Operation.READ, TOPIC, "?" * 1000))
             with pytest.raises(grpc.aio.AioRpcError, match="there is no topic"):
-                await node.call("Pull", pb.PullRequest(group="billing", topics=["?" * 1000]))
+                await node.call_grpc("Pull", pb.PullRequest(group="billing", topics=["?" * 1000]))
             stream = node.open_call("Consume", subscription("orders|secret"))
             assert [each.topic for each in await next_records(stream)] == ["orders"]
             assert not (await stream.read()).records
@@ -166,13 +166,13 @@ def test_a_forged_heartbeat_does_not_make_pull_read_a_hidden_topic() -> None:
             await node.create("secret")
             await node.set_acls(EVERYTHING)
             for topic in ("secret", "orders"):
-                await node.call("Publish", publication(topic))
+                await node.call_grpc("Publish", publication(topic))
             await grant_role(node, handler_acls(ANONYMOUS, "billing", ["orders"]))
             # The coordinator assigns what the forger may describe.
             await node.add_acls(allow(Operation.DESCRIBE, TOPIC, "secret"))
             pull = pb.PullRequest(group="billing", topics=["orders"], max_wait_ms=5000)
-            assert len((await node.call("Pull", pull)).records) == 1
-            described = await node.call("DescribeGroups", groups_pb2.DescribeGroupsRequest(group_ids=["billing"]))
+            assert len((await node.call_grpc("Pull", pull)).records) == 1
+            described = await node.call_grpc("DescribeGroups", groups_pb2.DescribeGroupsRequest(group_ids=["billing"]))
             (member,) = described.groups[0].members
             forged = groups_pb2.ConsumerGroupHeartbeatRequest(
                 group_id="billing",
@@ -182,10 +182,10 @@ def test_a_forged_heartbeat_does_not_make_pull_read_a_hidden_topic() -> None:
                 topics=["orders"],
                 topic_regex=".*cret",
             )
-            assert (await node.call("ConsumerGroupHeartbeat", forged)).member_epoch > member.member_epoch
+            assert (await node.call_grpc("ConsumerGroupHeartbeat", forged)).member_epoch > member.member_epoch
             # The member learns of its new partition with its next heartbeat.
             node.broker.pulls._groups["billing"]._consumer.wake()
-            assert "secret" not in str(await node.call("Pull", pull))
+            assert "secret" not in str(await node.call_grpc("Pull", pull))
             assert [each for each in node.broker.image.topics_by_name if "secret" in each] == ["secret"]
 
     simulate(run())
@@ -221,7 +221,7 @@ def test_an_app_works_with_the_role_for_handlers() -> None:
                     raise ottla.RetryLater(30)
                 raise ottla.DeadLetter("no apples")
 
-            await node.call("Publish", publication())
+            await node.call_grpc("Publish", publication())
             async with app:
                 await until(lambda: len(calls) == 2, 100, "the retry")
                 await asyncio.sleep(2)

@@ -54,7 +54,7 @@ class QuorumFacts(NamedTuple):
     records_s: float
 
 
-class NodeFacts(NamedTuple):
+class NodeSnapshot(NamedTuple):
     """All facts about a node.
 
     is_controller: whether this node is the active controller. controller_id: the active controller it knows, -1 for

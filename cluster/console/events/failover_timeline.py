@@ -51,7 +51,7 @@ class FailoverElection(Struct, frozen=True):
     term: int
 
 
-class FailoverStory(Struct, frozen=True, kw_only=True):
+class FailoverTimeline(Struct, frozen=True, kw_only=True):
     """A broker has stopped serving, and others have taken over its partitions.
 
     began_ms: the connection broke, the broker was last heard, or it began its shutdown; for the trigger `unknown`, it
@@ -120,11 +120,11 @@ class FailoverAssembler:
             self._by_broker[each.kind, each.broker].append(each)
         self._roles = [each for each in events if each.kind == "quorum_role"]
 
-    def latest_failovers(self, limit: int) -> list[FailoverStory]:
+    def latest_failovers(self, limit: int) -> list[FailoverTimeline]:
         """Return the latest failovers, newest first."""
         return [self._describe_outage(each) for each in self._outages()[::-1][:limit]]
 
-    def failover_by_id(self, failover_id: str) -> FailoverStory | None:
+    def failover_by_id(self, failover_id: str) -> FailoverTimeline | None:
         """Return one failover, if its events are still known."""
         return next((self._describe_outage(each) for each in self._outages() if _id_of(each) == failover_id), None)
 
@@ -148,7 +148,7 @@ class FailoverAssembler:
                 ongoing.changes.append(event)
         return [each for each in found if each.first.time_ms > self._complete_after_ms]
 
-    def _describe_outage(self, outage: _Outage) -> FailoverStory:
+    def _describe_outage(self, outage: _Outage) -> FailoverTimeline:
         broker = outage.first.broker
         trigger, began_ms = self._beginning(outage)
         fencings = outage.before(self._by_broker["fencing", broker])
@@ -160,7 +160,7 @@ class FailoverAssembler:
         first_ack_ms = _when_all_leaders((each.leader, each.first_ack_ms) for each in busy)
         ended_ms = max(outage.first.time_ms, elected_ms or 0, first_ack_ms or 0)
         last_ack_ms = max([ended_ms, *(each.first_ack_ms or 0 for each in busy)])
-        return FailoverStory(
+        return FailoverTimeline(
             id=_id_of(outage),
             broker=broker,
             trigger=trigger,

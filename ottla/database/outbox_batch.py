@@ -30,7 +30,7 @@ REFUSALS = (BrokerError, RecordTooLargeError, DatabaseError)
 """Errors that refuse a record, unless they are `retriable`."""
 
 
-class Shipment:
+class OutboxBatch:
     """Sends some rows, none before an earlier one of its key. Rows that are neither sent nor refused keep waiting."""
 
     def __init__(self, producer: Producer, closed: "ClosedTopics") -> None:

@@ -3,7 +3,7 @@
 from typing import Any
 
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
-from ottla.cluster.console.events.failover_story import FailoverAssembler, FailoverElection, FailoverStory
+from ottla.cluster.console.events.failover_timeline import FailoverAssembler, FailoverElection, FailoverTimeline
 
 T = 1_000_000
 BUSY = EventPartition("orders", 0, 2, 1, last_append_ms=T - 5)
@@ -29,7 +29,7 @@ def written(append_ms: int, ack_ms: int, partition: EventPartition) -> list[Clus
     ]
 
 
-def failovers(*events: ClusterEvent) -> list[FailoverStory]:
+def failovers(*events: ClusterEvent) -> list[FailoverTimeline]:
     return FailoverAssembler(sorted(events, key=lambda each: each.time_ms)).latest_failovers(10)
 
 

@@ -5,13 +5,13 @@ import logging
 
 import structlog
 
-from ottla.cluster.logging.repeated_lines import LASTING_S, RepeatedLines
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.lab.loop import simulate
 
 
 def test_the_first_of_many_are_written_at_once_and_the_others_counted() -> None:
     async def run() -> None:
-        lines = RepeatedLines(structlog.get_logger())
+        lines = RateLimitedLogger(structlog.get_logger())
         with structlog.testing.capture_logs() as said:
             for number in range(25):
                 lines.write(logging.INFO, "removed", number=number)
@@ -29,7 +29,7 @@ def test_the_first_of_many_are_written_at_once_and_the_others_counted() -> None:
 
 def test_a_repeated_line_is_written_once_in_its_window() -> None:
     async def run() -> None:
-        lines = RepeatedLines(structlog.get_logger(), LASTING_S)
+        lines = RateLimitedLogger(structlog.get_logger(), LASTING_S)
         with structlog.testing.capture_logs() as said:
             for _ in range(20):
                 for partition in ("a-0", "a-1"):

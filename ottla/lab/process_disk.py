@@ -12,7 +12,7 @@ from ottla.storage.work_steps import Steps
 T = TypeVar("T")
 
 
-class MortalDisk:
+class ProcessDisk:
     """The disk as seen by one run of a process. After `kill` every call fails: a dead process writes nothing."""
 
     def __init__(self, disk: SimDisk) -> None:
@@ -83,7 +83,7 @@ class MortalDisk:
 
 
 class _MortalLock:
-    def __init__(self, disk: MortalDisk, lock: DiskLock) -> None:
+    def __init__(self, disk: ProcessDisk, lock: DiskLock) -> None:
         self._disk = disk
         self._lock = lock
 

@@ -11,7 +11,7 @@ LASTING_S = 60.0
 """The window for failures that last until an operator acts, such as a full disk."""
 
 
-class RepeatedLines:
+class RateLimitedLogger:
     """Writes the first different lines of an event at once, and the total count after `window_s` if there were more."""
 
     def __init__(self, log: FilteringBoundLogger, window_s: float = BURST_S) -> None:
