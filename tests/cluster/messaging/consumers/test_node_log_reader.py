@@ -83,7 +83,7 @@ class Node:
         self.lines = None
         self.incarnation = SimpleNamespace(node_id=1)
         self.admin = SimpleNamespace(image=SimpleNamespace(partition=lambda *_: self))
-        self.leaders = SimpleNamespace(ask=self.call)
+        self.leaders = SimpleNamespace(call=self.call)
         self.fetch = SimpleNamespace(partition=lambda *_: self.replica, read=self.read)
 
     def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:

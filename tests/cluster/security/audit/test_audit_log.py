@@ -123,7 +123,7 @@ def test_only_accepted_changes_are_logged() -> None:
 def test_a_cancelled_change_is_logged_without_its_values() -> None:
     async def run() -> None:
         nothing: Any = None
-        admin = AdminService(1, Mock(ask=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing)
+        admin = AdminService(1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing)
         events: list[AuditEvent] = []
         admin.on_change.add(lambda *change: events.extend(change_events(*change)))
         request = AlterConfigs(changes=(ConfigChange(resource=ORDERS, set={"ssl.key.password": "canary"}),))
