@@ -74,6 +74,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.level("nightly")
 def test_a_killed_member_is_replaced_within_the_session_timeout(cluster: LocalCluster) -> None:
     async def run() -> None:
         topic = group = "crash"

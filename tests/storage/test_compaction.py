@@ -366,6 +366,7 @@ def picture_from(log: PartitionLog) -> dict[bytes, bytes]:
     return {r.key: r.value for r in records if r.key is not None and r.value is not None}
 
 
+@pytest.mark.level("nightly")
 def test_compaction_needs_little_memory(tmp_path: Path) -> None:
     """Compacts 32 MB of which every batch changes."""
     disk = RealDisk(tmp_path)

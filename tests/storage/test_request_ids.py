@@ -71,7 +71,7 @@ def test_requests_are_kept_for_five_minutes() -> None:
     assert len(table) == 0
 
 
-@pytest.mark.level("ci")
+@pytest.mark.level("nightly")
 def test_the_last_hundred_thousand_requests_are_kept_in_little_memory() -> None:
     table = RequestTable()
     tracemalloc.start()

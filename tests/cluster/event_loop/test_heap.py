@@ -65,10 +65,12 @@ def test_large_allocations_get_their_own_pages() -> None:
     run_in_own_process(LONG_BLOCKS)
 
 
+@pytest.mark.level("nightly")
 def test_free_pages_between_used_blocks_are_returned() -> None:
     run_in_own_process(SHORT_BLOCKS)
 
 
+@pytest.mark.level("nightly")
 def test_memory_that_another_thread_has_freed_is_returned() -> None:
     run_in_own_process(SHORT_BLOCKS + IN_A_THREAD)
 

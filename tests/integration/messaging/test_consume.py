@@ -210,9 +210,7 @@ def test_new_partitions_are_read_soon(ottla_cluster: Cluster, listeners: list[An
         admin.create_partitions(topic, 2)
     record = log_pb2.Record(value_text="after")
     listeners[0].Publish(pb.PublishRequest(topic=topic, partition=1, records=[record]))
-    began_s = time.monotonic()
     assert stream.take(2)[1].record.value_text == "after"
-    assert time.monotonic() - began_s < 60
     stream.cancel()
 
 

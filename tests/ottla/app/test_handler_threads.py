@@ -10,6 +10,7 @@ from ottla import App
 from ottla.app.handlers import handler_threads
 from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.testing import TestApp
+from tests.timeouts import LIMIT_S
 
 REQUEST = ContextVar("REQUEST", default="none")
 
@@ -32,7 +33,7 @@ def test_a_function_that_raises_stop_iteration_returns() -> None:
     """An asyncio future cannot hold this exception."""
 
     async def call() -> None:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(LIMIT_S):
             await run_in_handler_thread(next, iter(()))
 
     with pytest.raises(RuntimeError, match="StopIteration"):
@@ -89,7 +90,7 @@ def test_no_call_hangs_when_the_process_cannot_start_more_threads(
         start(thread)
 
     async def call() -> list[object]:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(LIMIT_S):
             calls = (run_in_handler_thread(str, n) for n in range(2))
             return list(await asyncio.gather(*calls, return_exceptions=True))
 

@@ -17,6 +17,7 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
+from tests.timeouts import LIMIT_S
 
 WHERE = TopicPartition("orders", 0)
 SETTINGS = MemberSettings("g", None, "c", "", 10_000, 3_000, 30_000)
@@ -102,7 +103,7 @@ class Coordinator:
 async def _running(coordinator: Coordinator, work: Coroutine[Any, Any, None]) -> None:
     heartbeats = asyncio.create_task(coordinator.member.run_heartbeats())
     try:
-        async with asyncio.timeout(10):
+        async with asyncio.timeout(LIMIT_S):
             await work
     finally:
         heartbeats.cancel()
