@@ -2,10 +2,9 @@
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from ottla.app.commit_schedule import CommitSchedule
-from ottla.app.missing_topics import report_missing_topics
 from ottla.app.monitoring.long_calls import LongCalls
 from ottla.app.monitoring.metrics import PartitionLag
 from ottla.app.partition_workers import MAX_RECORDS_PER_STEP, Drain, PartitionWorkers
@@ -17,6 +16,7 @@ from ottla.app.value_publisher import ValuePublisher
 from ottla.client.errors import BrokerError, UnreadableRecordsError
 from ottla.client.records import TopicPartition
 from ottla.concurrency import run_until_first_ends
+from ottla.errors import ErrorCode
 from ottla.retries import topic_names
 from ottla.retries.outage import Outage, is_outage, through_outages
 
@@ -33,6 +33,20 @@ LAG_S = 10.0
 """How often the ends of the partitions are requested, for the metrics."""
 POLL_FAILURES_MAX = 3
 """After this many failed polls in a row, a new consumer joins the group."""
+
+
+async def report_missing_topics(group: str, topics: Iterable[str], cluster: ClusterPort) -> None:
+    """Log the topics that do not exist. The group gets their partitions as soon as somebody creates them."""
+    for topic in topics:
+        try:
+            await cluster.topic_id(topic)
+        except BrokerError as error:
+            if error.code != ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
+                raise
+            log.warning(
+                "group %s waits for topic %s, which does not exist. `ottla topics create %s` creates it",
+                *(group, topic, topic),
+            )
 
 
 class GroupWorker:

@@ -2,11 +2,12 @@
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Awaitable, Hashable, Sequence
 from typing import NamedTuple
 
 from ottla.concurrency import run_until_first_ends
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import (
@@ -27,7 +28,6 @@ from ottla.retries.core.retry_log_state import RecordLocation
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.ports import OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
-from ottla.retries.refused_writes import RefusedWrites, is_refusal
 from ottla.retries.retry_log import RetryLog
 
 CLEAN_MIN = 10_000
@@ -38,6 +38,38 @@ REFUSED_PAUSE_S = 60.0
 
 FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
 NEVER_RETURNED = FailureReason(message="its process ended each time it was handled")
+_CODES = {
+    *(ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD),
+    *(ErrorCode.INVALID_TIMESTAMP, ErrorCode.POLICY_VIOLATION),
+}
+
+
+def is_refusal(error: OttlaError) -> bool:
+    """Return whether the cluster refuses this record, while it may accept others."""
+    return error.code in _CODES
+
+
+class RefusedWrites:
+    """Keeps refused writes and all later ones of their keys, in their order, so that other keys continue."""
+
+    def __init__(self) -> None:
+        self._actions: defaultdict[Hashable, list[RetryAction]] = defaultdict(list)
+
+    def __contains__(self, key: Hashable) -> bool:
+        return key in self._actions
+
+    def __bool__(self) -> bool:
+        return bool(self._actions)
+
+    def add(self, key: Hashable, action: RetryAction) -> None:
+        """Keep a write. key: that of its record, or a unique value for a record without one."""
+        self._actions[key].append(action)
+
+    def take(self) -> list[RetryAction]:
+        """Return all writes, to try them again."""
+        found = [action for actions in self._actions.values() for action in actions]
+        self._actions.clear()
+        return found
 
 
 class ClaimedPartition(NamedTuple):

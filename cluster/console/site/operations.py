@@ -2,15 +2,25 @@
 
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
+from typing import Protocol
 
 import msgspec
 
 from ottla.cluster.console.routes import ApiRequest, ApiRoutes, Download
-from ottla.cluster.console.site.relay import ApiRelay, EncodedResult
 from ottla.kraft.metadata.errors import InvalidRequestError
 
 NODE_BODY_BYTES_MAX = 64 << 10
 """The node decodes the bodies of its own operations on its event loop."""
+EncodedResult = bytes | AsyncGenerator[bytes, None] | Download
+"""The result of an operation: one JSON document, a stream of JSON documents of one line each, or a file."""
+
+
+class ApiRelay(Protocol):
+    """Answers the requests for which the node has no route."""
+
+    async def relay(self, request: ApiRequest, /) -> EncodedResult:
+        """Return the result. The caller closes a generator, maybe before its first item. Raises OttlaError."""
+        ...
 
 
 class OperationRunner:

@@ -10,7 +10,6 @@ from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc import packing
 from ottla.cluster.listeners.grpc.bounds import check_entries
-from ottla.cluster.listeners.grpc.due import due_of
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
@@ -32,6 +31,7 @@ REQUEST_ID_MAX = 255
 MAX_RECORDS_PER_STEP = 500
 MAX_BYTES_PER_STEP = 256 << 10
 """Above these limits, requests are encoded in a thread instead of on the event loop."""
+NANOS = 1_000_000_000
 
 
 class PartitionPublish(NamedTuple):
@@ -185,3 +185,16 @@ def _max_wait_s(time_left_s: float | None) -> float:
     if time_left_s is None:
         return MAX_WAIT_S
     return min(OF_TIME_LEFT * time_left_s, LONGEST_MAX_WAIT_S)
+
+
+def due_of(request: pb.PublishRequest, now_wall_ms: int) -> DueTime | None:
+    """Return the due time; None for immediate delivery. Raises InvalidRequestError."""
+    if not request.HasField("deliver_at"):
+        return DueTime.after(request.delay_ms, now_wall_ms)
+    if request.delay_ms:
+        raise InvalidRequestError("the request has both deliver_at and delay_ms: use only one")
+    seconds, nanos = request.deliver_at.seconds, request.deliver_at.nanos
+    if not 0 <= nanos < NANOS:
+        raise InvalidRequestError(f"deliver_at has {nanos} nanos; the range is 0 to {NANOS - 1}")
+    # This rounds up, so that no record is delivered before its time.
+    return DueTime.at(seconds * 1000 + -(-nanos // 1_000_000), now_wall_ms)

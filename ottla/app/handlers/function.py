@@ -1,6 +1,8 @@
 """Calls user functions with their arguments."""
 
+import asyncio
 import inspect
+import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
@@ -10,9 +12,10 @@ from ottla.app.handlers.errors import AppError, Drop
 from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.app.handlers.options import is_generator
 from ottla.app.handlers.parameters import parameters
-from ottla.app.handlers.time_limit import limited
+from ottla.errors import ErrorCode, OttlaError
 
 WhenDropped = Callable[[Drop], None]
+log = logging.getLogger("ottla")
 
 
 class Function:
@@ -74,3 +77,35 @@ class Function:
             f"{self.name} is a generator, so a call does not run its code: remove `yield`, and return a value or call "
             "app.send"
         )
+
+
+class HandlerTimeoutError(OttlaError, TimeoutError):
+    """A handler did not finish within its `timeout`."""
+
+    code = ErrorCode.REQUEST_TIMED_OUT
+
+
+async def limited(name: str, work: Awaitable[Any], limit_s: float, *, in_thread: bool) -> Any:
+    """Return the result of a handler's call. A coroutine is cancelled after `limit_s`, and HandlerTimeoutError raised.
+
+    in_thread: the handler runs in a thread, which cannot be cancelled. Then a warning is logged, and it may finish.
+    """
+    if in_thread:
+        report = asyncio.get_running_loop().call_later(
+            limit_s,
+            log.warning,
+            "%s has been running for %g s, its timeout. It runs in a thread, so it cannot be cancelled",
+            *(name, limit_s),
+        )
+        try:
+            return await work
+        finally:
+            report.cancel()
+    limit = asyncio.timeout(limit_s)
+    try:
+        async with limit:
+            return await work
+    except TimeoutError:
+        if not limit.expired():
+            raise
+        raise HandlerTimeoutError(f"{name} did not finish within {limit_s:g} s and was cancelled") from None

@@ -1,12 +1,16 @@
 """Sends records to an app, runs and restarts it, and collects its dead letters."""
 
 import asyncio
+import inspect
 import itertools
 import random
+import sys
 from contextlib import suppress
+from importlib.util import module_from_spec, spec_from_file_location
+from pathlib import Path
 from string import Template
 
-from ottla.chaos.apps.app_file import AppFile
+from ottla.app.app import App
 from ottla.chaos.apps.call_recorder import NUMBER_HEADER, HandlerCallRecorder, numbers_in
 from ottla.chaos.apps.retry_invariant import RetryInvariant
 from ottla.chaos.clients.ports import POLL_S
@@ -21,6 +25,8 @@ from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
 from ottla.retries import topic_names
+
+MODULE = "ottla_chaos_app"
 
 
 class AppUnderTest:
@@ -105,3 +111,36 @@ class AppUnderTest:
         self._recorder.record(AppFinished(now(), tuple(sorted(dead_letters))))
         if failure := await self._file.run_check():
             self._recorder.record(ViolationObserved(now(), "app-check", f"check() raised {failure:.{ERROR_MAX}}"))
+
+
+class AppFile:
+    """A Python file with an app. Each object executes it again, so that no seed sees the variables of another."""
+
+    def __init__(self, file: str) -> None:
+        """file: empty for the default app. Raises ChaosError."""
+        path = Path(file).absolute() if file else Path(__file__).with_name("flaky.py")
+        spec = spec_from_file_location(MODULE, path)
+        if spec is None or spec.loader is None or not path.is_file():
+            raise ChaosError(f"there is no Python file {path}: correct `file` in the scenario's [app]")
+        if file and str(path.parent) not in sys.path:
+            sys.path.insert(0, str(path.parent))
+        module = sys.modules[MODULE] = module_from_spec(spec)
+        try:
+            spec.loader.exec_module(module)
+        except Exception as error:
+            raise ChaosError(f"{file} cannot be loaded: {error!r}") from error
+        app = getattr(module, "app", None)
+        if not isinstance(app, App):
+            raise ChaosError(f"{file} has no app: define it as `app = ottla.App(...)`")
+        self.app = app
+        self._check = getattr(module, "check", None)
+        self.has_check = self._check is not None
+
+    async def run_check(self) -> str:
+        """Call the file's function `check`, if it has one. Returns its exception as text, or ""."""
+        try:
+            if self._check is not None and inspect.isawaitable(result := self._check()):
+                await result
+        except Exception as error:  # noqa: BLE001 - it becomes the verdict
+            return repr(error)
+        return ""

@@ -13,9 +13,9 @@ import pytest
 
 from ottla import Ack, Acknowledgment, App, Message
 from ottla.app import app as app_module
+from ottla.app.handlers.function import HandlerTimeoutError, limited
 from ottla.app.handlers.handler_threads import has_running_threads
 from ottla.app.handlers.lease import LostPartitionError
-from ottla.app.handlers.time_limit import HandlerTimeoutError, limited
 from ottla.app.lifecycle.blocked_loop import BlockedLoop
 from ottla.app.lifecycle.process_end import OwnProcess
 from ottla.client.records import TopicPartition
