@@ -12,7 +12,7 @@ SEED ?=
 SEEDS ?= 50
 # pytest-xdist's workers: one more than there are usable cores, since tests also wait.
 JOBS ?= $(shell expr $$(nproc) + 1)
-# More of pytest's options for `make test`.
+# More options: pytest's for `make test`, or those of `make compare`.
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker recompiles all tests.
 TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
@@ -86,8 +86,8 @@ bench: setup     ## the figures of benchmarks/README.md
 bench-against: setup  ## this version and COMMIT=... in turn, ten pairs: the ratios, and whether any is too high
 	$(BIN)/python -m benchmarks.against $(COMMIT)
 
-compare: setup   ## the same client against Apache Kafka and against us, and the ratios
-	$(BIN)/python -m benchmarks.compare
+compare: setup   ## Ottla next to a warmed-up Apache Kafka, ten minutes; needs Java and Maven; MORE=--secure
+	@$(BIN)/python -m benchmarks.compare $(MORE)
 
 clean:           ## remove everything that setup made
 	rm -rf $(VENV) build *.egg-info

@@ -1,214 +1,120 @@
-"""Compares Ottla with Apache Kafka, in turns, with the same client on the same machine.
+"""Compares Ottla with Apache Kafka, with the same client on the same machine: `make compare`.
 
-`make compare` (or `python -m benchmarks.compare --repeats 3`). `../shared/tools/real-kafka` starts Kafka, and
-`../shared/tools/kbench.py` measures; both are required. Only the ratios within one run count. Kafka acknowledges
-records in the page cache; Ottla first fsyncs them on all replicas.
-
-With `--secure`, clients of both use TLS and SCRAM-SHA-512, nodes use mutual TLS, and an authorizer checks the requests
-of a user who is not a super user.
+It needs Java 17, Maven, an idle machine, and about ten minutes on two cores. Kafka needs minutes of load until its JIT
+compiler is done, so its first rounds are discarded. Both clusters then stay up and are measured in turn. The output is
+the table of benchmarks/results/kafka.md.
 """
 
 import argparse
-import asyncio
 import json
-import os
-import random
 import statistics
-import subprocess
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+import time
+from collections.abc import Sequence
+from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from rich.console import Console
-from rich.table import Table
+from benchmarks.clusters import download_kafka, kafka_cluster, ottla_cluster
+from benchmarks.workloads import CPU, REPLICAS, Figures, measure_failover, measure_round, measure_start
 
-from benchmarks.secured import secure_kafka_login, secure_kafka_settings, secure_ottla_login
-from ottla.client.security.user_login import UserLogin
-from ottla.local import processes
-from ottla.local.cluster import LocalCluster
-from ottla.local.ports import free_base_port
-
-TOOLS = Path(__file__).parents[2] / "shared" / "tools"
-NODES = 3
-RUN_LIMIT_S = 600
-
-Facts = Mapping[str, Any]
+SETTLE_S = 2.0
+"""After a round, the deleted topics must leave the disk before the other broker is measured."""
+WARM_UP_FIGURE = f"produce 1 KB, {CPU}"
 
 
-class Row(NamedTuple):
-    """One comparison. target: the wanted ratio of Ottla's value to Kafka's. at_most: whether lower is better."""
+class Results(NamedTuple):
+    """The figures of each round. `kafka[n]` and `ottla[n]` are a pair."""
 
-    name: str
-    take: Callable[[Facts], float]
-    target: float
-    at_most: bool
-
-    def met(self, ratio: float) -> bool:
-        """Return whether a ratio meets the target."""
-        return ratio <= self.target if self.at_most else ratio >= self.target
+    kafka_warm_up: list[Figures]
+    kafka: list[Figures]
+    ottla: list[Figures]
 
 
-def _of(*path: str) -> Callable[[Facts], float]:
-    def take(facts: Facts) -> float:
-        found: Any = facts
-        for name in path:
-            found = found[name]
-        return float(found)
-
-    return take
-
-
-ROWS = (
-    Row("produce 100 B, msg/s", _of("produce_100B", "msg_s"), 1.5, False),
-    Row("produce 100 B, broker CPU s per million", _of("produce_100B", "broker_cpu_s_per_M"), 0.5, True),
-    Row("produce 1 KB, msg/s", _of("produce_1024B", "msg_s"), 2.0, False),
-    Row("produce 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.4, True),
-    Row("produce 10 KB, MB/s", _of("produce_10240B", "MB_s"), 1.5, False),
-    Row("produce 10 KB, broker CPU s per million", _of("produce_10240B", "broker_cpu_s_per_M"), 0.6, True),
-    Row("produce unbatched, msg/s", _of("produce_unbatched_100B", "msg_s"), 8.0, False),
-    Row("consume 1 KB, msg/s", _of("consume_1024B", "msg_s"), 1.2, False),
-    Row("ack at 200 msg/s, p50 ms", _of("latency", "ack_p50_ms"), 2.0, True),
-    Row("ack at 200 msg/s, p99 ms", _of("latency", "ack_p99_ms"), 1.75, True),
-    Row("end to end at 200 msg/s, p50 ms", _of("latency", "e2e_p50_ms"), 1.5, True),
-    Row("end to end at 200 msg/s, p99 ms", _of("latency", "e2e_p99_ms"), 1.5, True),
-    Row("memory after the run, MB", _of("rss_end_MB"), 0.3, True),
-)
-"""The targets of acks are the ratios of Kafka's latencies with fsync to those without: 1.9 / 0.95 and 12.5 / 7.2 ms."""
-SECURE = (
-    Row("secure, produce 1 KB, msg/s", _of("produce_1024B", "msg_s"), 3.0, False),
-    Row("secure, produce 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.4, True),
-)
-SINGLE = (
-    Row("one node, RF 1, 1 KB, msg/s", _of("produce_1024B", "msg_s"), 1.2, False),
-    Row("one node, RF 1, 1 KB, broker CPU s per million", _of("produce_1024B", "broker_cpu_s_per_M"), 0.6, True),
-)
+def measure(folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, secure: bool) -> Results:
+    """Measure start-up, then the loads, and failover last, because a restarted JVM is no longer warm."""
+    java = download_kafka(folder / "jars")
+    results = Results([], [{} for _ in range(pairs)], [{} for _ in range(pairs)])
+    with ExitStack() as running:
+        for pair in range(pairs):
+            _progress(f"start-up {pair + 1} of {pairs}")
+            running.close()
+            ottla = running.enter_context(closing(ottla_cluster(folder / f"ottla{pair}", REPLICAS, secure=secure)))
+            kafka = kafka_cluster(java, folder / f"kafka{pair}", REPLICAS, secure=secure)
+            running.enter_context(closing(kafka))
+            # Ottla is first, because a new JVM stays busy for a while.
+            results.ottla[pair] |= measure_start(ottla)
+            results.kafka[pair] |= measure_start(kafka)
+        for number in range(warm_up_rounds):
+            _progress(f"Kafka's warm-up round {number + 1} of {warm_up_rounds}")
+            results.kafka_warm_up.append(measure_round(kafka, seconds))
+        _progress("Ottla's warm-up round")
+        measure_round(ottla, seconds / 5)
+        for pair in range(pairs):
+            _progress(f"pair {pair + 1} of {pairs}")
+            for cluster, rounds in ((kafka, results.kafka), (ottla, results.ottla)):
+                time.sleep(SETTLE_S)
+                rounds[pair] |= measure_round(cluster, seconds)
+        _progress("failovers")
+        time.sleep(SETTLE_S)
+        for cluster, rounds in ((ottla, results.ottla), (kafka, results.kafka)):
+            for figures in rounds:
+                figures |= measure_failover(cluster)
+    return results
 
 
-class Brokers(NamedTuple):
-    """A running cluster. pids: separated by commas. login: None without security."""
-
-    bootstrap: str
-    pids: str
-    login: UserLogin | None = None
-
-
-@contextmanager
-def kafka(nodes: int, *, secure: bool = False) -> Iterator[Brokers]:
-    """Run Apache Kafka."""
-    tool = str(TOOLS / "real-kafka")
-    subprocess.run([tool, "down"], check=False, capture_output=True)
-    with tempfile.TemporaryDirectory() as folder:
-        settings = secure_kafka_settings(Path(folder), nodes) if secure else []
-        try:
-            subprocess.run([tool, "up", str(nodes), *settings], check=True, stdout=subprocess.DEVNULL)
-            pids = subprocess.run([tool, "pids"], check=True, capture_output=True, text=True).stdout.strip()
-            login = secure_kafka_login(Path(folder), nodes) if secure else None
-            plain = ",".join(f"127.0.0.1:{29091 + node}" for node in range(nodes))
-            yield Brokers(login.kafka if login else plain, pids, login)
-        finally:
-            subprocess.run([tool, "down"], check=True, capture_output=True)
+def markdown(results: Results) -> str:
+    """Return a table with the median and the range of each figure, and of the ratios within the pairs."""
+    lines = ["| | Apache Kafka | Ottla | Ottla / Kafka |", "| --- | --- | --- | --- |"]
+    for name in results.kafka[0]:
+        kafka, ottla = ([figures[name] for figures in rounds] for rounds in (results.kafka, results.ottla))
+        # A very short load can use less than one tick of the processor's clock.
+        ratios = [ours / theirs for theirs, ours in zip(kafka, ottla, strict=True) if theirs]
+        lines.append(f"| {name} | {_summary(kafka)} | {_summary(ottla)} | {_summary(ratios)} |")
+    if results.kafka_warm_up:
+        series = ", ".join(_rounded(figures[WARM_UP_FIGURE]) for figures in results.kafka_warm_up)
+        lines += ["", f"In its warm-up rounds, Kafka's CPU time per million records of 1 KB was {series} s."]
+    return "\n".join(lines)
 
 
-@contextmanager
-def ours(nodes: int, *, secure: bool = False) -> Iterator[Brokers]:
-    """Run a local cluster."""
-    with tempfile.TemporaryDirectory() as folder:
-        base_port = free_base_port(nodes, random.Random())
-        cluster = LocalCluster.init(Path(folder) / "cluster", nodes=nodes, base_port=base_port, secure=secure)
-        try:
-            asyncio.run(cluster.up())
-            pids = ",".join(str(processes.pid(node)) for node in cluster.nodes)
-            login = secure_ottla_login(cluster) if secure else None
-            yield Brokers(",".join(node.kafka for node in cluster.nodes), pids, login)
-        finally:
-            cluster.down()
+def _summary(values: Sequence[float]) -> str:
+    if not values:
+        return ""
+    return f"{_rounded(statistics.median(values))} ({_rounded(min(values))} to {_rounded(max(values))})"
 
 
-def measure(brokers: Brokers, replicas: int, seconds: float) -> Facts:
-    """Run kbench.py and return its results."""
-    settings = brokers.login.librdkafka_settings() if brokers.login else {}
-    done = subprocess.run(
-        [
-            sys.executable,
-            str(TOOLS / "kbench.py"),
-            *("--bootstrap", brokers.bootstrap, "--pids", brokers.pids, "--rf", str(replicas)),
-            *("--secs", str(seconds)),
-            *(f"--config={key}={value}" for key, value in settings.items()),
-        ],
-        check=True,
-        stdout=subprocess.PIPE,
-        timeout=RUN_LIMIT_S,
-        env={**os.environ, "PYTHONWARNINGS": "ignore"},
-    )
-    facts: Facts = json.loads(done.stdout)
-    return facts
+def _rounded(value: float) -> str:
+    """Return three significant digits, without an exponent."""
+    return f"{float(f'{value:.3g}'):,.10g}"
 
 
-def compared(rows: tuple[Row, ...], theirs: list[Facts], own: list[Facts]) -> list[dict[str, Any]]:
-    """Return the medians of each row, and the median ratio of runs that followed each other."""
-    found = []
-    for row in rows:
-        pairs = [(row.take(a), row.take(b)) for a, b in zip(theirs, own, strict=True)]
-        ratio = statistics.median(b / a for a, b in pairs)
-        found.append(
-            {
-                "what": row.name,
-                "kafka": statistics.median(a for a, _ in pairs),
-                "ottla": statistics.median(b for _, b in pairs),
-                "ratio": round(ratio, 2),
-                "target": row.target,
-                "at_most": row.at_most,
-                "met": row.met(ratio),
-            }
-        )
-    return found
-
-
-def show(found: list[dict[str, Any]], console: Console) -> None:
-    """Print a table."""
-    table = Table("", "Kafka", "Ottla", "ratio", "target", "")
-    for each in found:
-        sign = "<=" if each["at_most"] else ">="
-        table.add_row(
-            each["what"],
-            f"{each['kafka']:,.5g}",
-            f"{each['ottla']:,.5g}",
-            f"{each['ratio']:g}",
-            f"{sign} {each['target']:g}",
-            "" if each["met"] else "missed",
-        )
-    console.print(table)
+def _progress(step: str) -> None:
+    print(time.strftime("%H:%M:%S"), step, file=sys.stderr, flush=True)
 
 
 def main() -> None:
-    """Measure both in turns."""
+    """Measure both brokers, and print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--repeats", type=int, default=3)
-    parser.add_argument("--seconds", type=float, default=5, help="of each measurement")
-    parser.add_argument("--single", action="store_true", help="also compare one node without replicas")
-    parser.add_argument("--secure", action="store_true", help="both with TLS, SCRAM and ACLs")
-    parser.add_argument("--json", type=Path, help="write all facts to this file")
+    parser.add_argument("--secure", action="store_true", help="both with TLS, SCRAM, mutual TLS between nodes and ACLs")
+    parser.add_argument("--warm-up", type=int, default=6, metavar="ROUNDS", help="Kafka's discarded rounds")
+    parser.add_argument("--pairs", type=int, default=3, help="measurements of each figure and broker")
+    parser.add_argument("--seconds", type=float, default=5, help="the duration of each of a round's five loads")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures of all rounds to this file")
     options = parser.parse_args()
-    if not (TOOLS / "real-kafka").exists():
-        raise SystemExit(f"{TOOLS} does not exist: it is needed to run Kafka")
-    console = Console(stderr=True)
-    runs: dict[str, list[Facts]] = {"kafka": [], "ottla": [], "kafka1": [], "ottla1": []}
-    kinds = [(NODES, "kafka", "ottla")] + ([(1, "kafka1", "ottla1")] if options.single else [])
-    for repeat in range(options.repeats):
-        for nodes, theirs, own in kinds:
-            for name, start in ((theirs, kafka), (own, ours)):
-                console.print(f"run {repeat + 1} of {options.repeats}: {name}, {nodes} nodes")
-                with start(nodes, secure=options.secure) as brokers:
-                    runs[name].append(measure(brokers, nodes, options.seconds))
-    found = compared(SECURE if options.secure else ROWS, runs["kafka"], runs["ottla"])
-    if options.single:
-        found += compared(SINGLE, runs["kafka1"], runs["ottla1"])
-    show(found, Console(width=110))
+    if options.pairs < 1 or options.seconds < 0.1:
+        parser.error("--pairs must be at least 1, and --seconds at least 0.1")
+    with tempfile.TemporaryDirectory(prefix="ottla-compare-") as folder:
+        results = measure(
+            Path(folder),
+            warm_up_rounds=options.warm_up,
+            pairs=options.pairs,
+            seconds=options.seconds,
+            secure=options.secure,
+        )
+    print(markdown(results))
     if options.json:
-        options.json.write_text(json.dumps({"compared": found, "runs": runs}, indent=1))
+        options.json.write_text(json.dumps(results._asdict(), indent=1), encoding="utf-8")
 
 
 if __name__ == "__main__":

@@ -1,25 +1,19 @@
 """Measures how fast a replicated cluster starts inside a test's process, and how fast it elects another leader.
 
-`python -m benchmarks.embedded`. The client is librdkafka, as in most tests. If `../shared/tools/real-kafka` exists, one
-node of Apache Kafka is measured, too, and the ratio is printed.
+`python -m benchmarks.embedded`. The client is librdkafka, as in most tests.
 """
 
 import argparse
 import json
 import os
 import statistics
-import subprocess
 import time
 from collections.abc import Callable
-from pathlib import Path
 
 import confluent_kafka
-from confluent_kafka.admin import AdminClient
-from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.process_usage import resident_mb
 
-TOOL = Path(__file__).parents[2] / "shared" / "tools" / "real-kafka"
 QUIET: dict[str, str | int | float | bool] = {"log_level": 0, "reconnect.backoff.ms": 5, "reconnect.backoff.max.ms": 20}
 
 
@@ -63,15 +57,6 @@ def failovers(times: int) -> list[float]:
     return found
 
 
-def kafka() -> None:
-    """Start one node of Apache Kafka and produce one record."""
-    subprocess.run([str(TOOL), "up", "1"], check=True, capture_output=True)
-    settings = {"bootstrap.servers": "127.0.0.1:29091", **QUIET}
-    admin = AdminClient(settings)
-    admin.create_topics([NewTopic("first", 1, 1)])["first"].result(60)
-    acknowledged(confluent_kafka.Producer(settings), "first")
-
-
 def main() -> None:
     """Print the figures as JSON."""
     parser = argparse.ArgumentParser(description=__doc__)
@@ -85,15 +70,6 @@ def main() -> None:
     facts["memory above the process, MB"] = resident_mb(os.getpid()) - before_mb
     facts["fresh cluster to first record, s (median)"] = statistics.median(timed(first_record) for _ in range(repeats))
     facts["killed leader to next record, s (median)"] = statistics.median(failovers(repeats))
-    if TOOL.exists():
-        subprocess.run([str(TOOL), "down"], check=False, capture_output=True)
-        try:
-            facts["Apache Kafka, one node, to first record, s"] = timed(kafka)
-        finally:
-            subprocess.run([str(TOOL), "down"], check=True, capture_output=True)
-        facts["times sooner"] = (
-            facts["Apache Kafka, one node, to first record, s"] / facts["fresh cluster to first record, s (median)"]
-        )
     print(json.dumps({name: round(value, 3) for name, value in facts.items()}, indent=1))
 
 

@@ -15,7 +15,7 @@ from ottla.chaos.targets.lossy_file_system import can_mount
 from tests.tracked import ROOT
 
 SHARED = ROOT.parent / "shared"
-"""The maintainers' folder with other projects' test suites and Kafka's tools. A plain clone lacks it."""
+"""The maintainers' folder with other projects' test suites. A plain clone lacks it."""
 SKIP_PREFIX = "needs "
 
 

@@ -11,15 +11,14 @@ from typing import Any
 import pytest
 
 import ottla
+from benchmarks.clusters import KAFKA_POM
 from ottla.lab.cluster import Cluster
 from ottla.local.cluster import LocalCluster
 from tests.compat.clients.programs import BUILD_S, HERE, ROOT, built, fetch, go, java, node, python, with_needs
-from tests.needs import SHARED
 
 pytestmark = pytest.mark.level("nightly")
 
 RUN_S = 180
-KAFKA = SHARED / "tools" / "real-kafka"
 SSLYZE = "sslyze==6.3.1"
 
 
@@ -82,16 +81,17 @@ def test_the_java_client_and_kafka_streams_use_the_written_file(cluster: Cluster
     assert output([*command, Path(user.config_file).with_suffix(".properties"), topic]) == "secret\n"
 
 
-@pytest.mark.needs("java", "shared")
+@pytest.mark.needs("java")
 def test_kafkas_tools_manage_users_and_rights(cluster: Cluster, folder: Path, tmp_path: Path) -> None:
     admin, anna = folder / "clients" / "admin.properties", tmp_path / "anna.properties"
     anna.write_text(
         admin.read_text().replace('"admin"', '"anna"').replace(cluster.user("admin").password, "apples-and-pears")
     )
+    kafka = java(KAFKA_POM, tmp_path / "jars")
 
     def tool(name: str, config: Path, words: str, stdin: str = "") -> str:
         connection = ["--bootstrap-server", cluster.kafka, "--command-config", str(config)]
-        return output([KAFKA, "cli", name, *connection, *words.split()], stdin)
+        return output([*kafka, name, *connection, *words.split()], stdin)
 
     tools = "org.apache.kafka.tools"
     tool(f"{tools}.TopicCommand", admin, "--create --topic fruit")

@@ -1,19 +1,21 @@
 """The fixtures on an existing cluster: Ottla through either listener, and Apache Kafka."""
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 import ottla
-from benchmarks.compare import kafka
+from benchmarks.clusters import KAFKA_POM, kafka_cluster
 from ottla.client.group_facts import PartitionFacts
 from ottla.client.records import ConsumerRecord
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.outside.cluster import ExternalCluster
 from ottla.lab.outside.groups import Groups
+from tests.compat.clients.programs import java
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -129,9 +131,11 @@ def test_a_secure_cluster_is_used_with_a_client_configuration(
         result.assert_outcomes(passed=2, skipped=5)
 
 
-@pytest.mark.needs("shared", "java")
-def test_apache_kafka_is_used_in_the_same_way(pytester: pytest.Pytester) -> None:
-    with kafka(1) as (bootstrap, *_):
+@pytest.mark.needs("java")
+def test_apache_kafka_is_used_in_the_same_way(pytester: pytest.Pytester, tmp_path: Path) -> None:
+    with closing(kafka_cluster(java(KAFKA_POM, tmp_path / "jars"), tmp_path, 1)) as kafka:
+        kafka.start()
+        bootstrap = kafka.client_settings["bootstrap.servers"]
         pytester.makeini(f"[pytest]\naddopts = -p no:asyncio\nottla_bootstrap = {bootstrap}")
         pytester.makepyfile(PROGRAM + OTTLAS_OWN + TRANSACTION)
         pytester.runpytest_subprocess().assert_outcomes(passed=3, skipped=6)
