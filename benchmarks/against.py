@@ -145,23 +145,23 @@ def main(commit: str, pairs: int) -> int:
 
 def _report(console: Console, commit: str, found: list[tuple[list[float], list[float]]]) -> int:
     table = Table("figure", "now", commit, "median ratio", "quartiles", "at most")
-    missed = False
+    is_too_high = False
     for place, limit in enumerate(LIMITS):
         now, then = ([pair[side][place] for pair in found] for side in (0, 1))
         ratios = sorted(one / other for one, other in zip(now, then, strict=True))
         median = statistics.median(ratios)
         quartiles: list[Any] = statistics.quantiles(ratios, n=4) if len(ratios) > 1 else [median] * 3
-        missed |= median > limit.ratio
+        is_too_high |= median > limit.ratio
         table.add_row(
             limit.name,
             f"{statistics.median(now):.3g} {limit.unit}",
             f"{statistics.median(then):.3g} {limit.unit}",
-            f"{median:.2f}" + (" missed" if median > limit.ratio else ""),
+            f"{median:.2f}" + (" (above the limit)" if median > limit.ratio else ""),
             f"{quartiles[0]:.2f} to {quartiles[2]:.2f}",
             f"{limit.ratio:.2f}",
         )
     console.print(table)
-    return int(missed)
+    return int(is_too_high)
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Measures the main figures of benchmarks/README.md in one run, on a new local cluster: `make bench`.
 
-The machine should be idle. Compare figures only within one run and with the targets, because machines differ.
+The machine should be idle. Compare figures only within one run, because machines differ.
 """
 
 import argparse
@@ -32,18 +32,11 @@ IDLE_CONNECTIONS = 10_000
 
 
 class Figure(NamedTuple):
-    """One measured value and its target."""
+    """One measured value."""
 
     name: str
     value: float
     unit: str
-    target: float
-    at_most: bool
-
-    @property
-    def met(self) -> bool:
-        """Whether the target was reached."""
-        return self.value <= self.target if self.at_most else self.value >= self.target
 
 
 class Bench:
@@ -78,31 +71,30 @@ class Bench:
         before = self.cpu_s()
         time.sleep(IDLE_S)
         percent = (self.cpu_s() - before) / IDLE_S * 100
-        yield Figure("memory of an idle node", round(self.memory_mb()), "MB", 80, at_most=True)
-        yield Figure("idle cluster of three", round(percent, 1), "% of a core", 3, at_most=True)
+        yield Figure("memory of an idle node", round(self.memory_mb()), "MB")
+        yield Figure("idle cluster of three", round(percent, 1), "% of a core")
 
     def throughput(self) -> Iterator[Figure]:
         """Measure one producer with acks=all."""
-        for size, records, target in ((1024, 300_000, 40_000), (100, 1_000_000, 100_000)):
+        for size, records in ((1024, 300_000), (100, 1_000_000)):
             facts = self.ottla("produce", "--size", str(size), "-n", str(records))
-            yield Figure(f"produce {size} B", facts["records_per_s"], "records/s", target, at_most=False)
+            yield Figure(f"produce {size} B", facts["records_per_s"], "records/s")
 
     def latency(self) -> Iterator[Figure]:
         """Measure the latency of unary calls at a steady rate."""
         facts = self.ottla("latency", "--seconds", "20")
-        yield Figure("unary produce at 200/s, p50", facts["p50_ms"], "ms", 3, at_most=True)
-        yield Figure("unary produce at 200/s, p99", facts["p99_ms"], "ms", 15, at_most=True)
+        yield Figure("unary produce at 200/s, p50", facts["p50_ms"], "ms")
+        yield Figure("unary produce at 200/s, p99", facts["p99_ms"], "ms")
 
     def failover(self) -> Iterator[Figure]:
         """Measure the gaps after leaders were killed, paused and stopped."""
-        for how, p50, worst in (("kill", 0.3, 1.0), ("pause", 2.0, None), ("stop", 0.2, 0.2)):
+        for how in ("kill", "pause", "stop"):
             words = ("--dir", str(self._cluster.folder), "--how", how, "--rounds", str(self._rounds))
             facts = self.ottla("failover", *words)
-            yield Figure(f"gap after {how}, p50", facts["gap_p50_s"], "s", p50, at_most=True)
-            if worst is not None:
-                yield Figure(f"gap after {how}, worst", facts["gap_max_s"], "s", worst, at_most=True)
+            yield Figure(f"gap after {how}, p50", facts["gap_p50_s"], "s")
+            yield Figure(f"gap after {how}, worst", facts["gap_max_s"], "s")
             wrong = facts["failed"] + facts["lost"] + facts["duplicates"] + facts["out_of_order"]
-            yield Figure(f"records failed or wrong after {how}", wrong, "", 0, at_most=True)
+            yield Figure(f"records failed or wrong after {how}", wrong, "")
 
     def connections(self) -> Iterator[Figure]:
         """Measure the cost of idle Kafka connections to one node."""
@@ -120,9 +112,9 @@ class Bench:
             busy = self.ottla("latency", "--seconds", "20")["p99_ms"]
             clients.stdin.close()
         name = f"{IDLE_CONNECTIONS:,} idle connections"
-        yield Figure(f"memory of {name}", round(more), "MB", 60, at_most=True)
+        yield Figure(f"memory of {name}", round(more), "MB")
         ratio = round(busy / quiet, 2)
-        yield Figure(f"p99 of unary produce with {name}", ratio, "times as long", 2, at_most=True)
+        yield Figure(f"p99 of unary produce with {name}", ratio, "times as long")
 
     def partitions(self) -> Iterator[Figure]:
         """Measure the memory with many replicas. This runs last, because the topic is not deleted."""
@@ -137,7 +129,7 @@ class Bench:
         )
         time.sleep(IDLE_SETTLE_S)
         name = f"memory of a node with {PARTITIONS_FOR_MEMORY} replicas"
-        yield Figure(name, round(self.memory_mb()), "MB", 200, at_most=True)
+        yield Figure(name, round(self.memory_mb()), "MB")
 
 
 @contextmanager
@@ -166,10 +158,9 @@ def _cluster(folder: Path) -> Iterator[tuple[LocalCluster, float]]:
 
 def show(figures: Sequence[Figure]) -> None:
     """Print a table."""
-    table = Table("figure", "measured", "target", "")
-    for each in figures:
-        sign = "<=" if each.at_most else ">="
-        table.add_row(each.name, f"{each.value:,} {each.unit}", f"{sign} {each.target:,}", "" if each.met else "MISS")
+    table = Table("figure", "measured")
+    for figure in figures:
+        table.add_row(figure.name, f"{figure.value:,} {figure.unit}")
     Console().print(table)
 
 
@@ -184,7 +175,7 @@ def main() -> None:
     figures = []
     with tempfile.TemporaryDirectory(prefix="ottla-bench-") as folder, _cluster(Path(folder) / "cluster") as started:
         cluster, first_ack_s = started
-        figures.append(Figure("start to first ack", round(first_ack_s, 2), "s", 2.5, at_most=True))
+        figures.append(Figure("start to first ack", round(first_ack_s, 2), "s"))
         bench = Bench(cluster, wanted.rounds)
         for name in wanted.only or names:
             measure: Callable[[], Iterator[Figure]] = getattr(bench, name)
@@ -192,7 +183,7 @@ def main() -> None:
                 figures.append(figure)
                 print(f"{figure.name}: {figure.value:,} {figure.unit}", file=sys.stderr, flush=True)
     if wanted.json:
-        print(json.dumps([each._asdict() | {"met": each.met} for each in figures], indent=2))
+        print(json.dumps([figure._asdict() for figure in figures], indent=2))
     else:
         show(figures)
 

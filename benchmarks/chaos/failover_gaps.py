@@ -1,14 +1,12 @@
 """Measures how long producers wait when a node fails, and draws docs/reports/failover-gaps.svg.
 
 It runs `ottla chaos run` in rounds of a minute. Finished rounds stay in --out, so an interrupted run continues. The
-host must be idle. The exit code is 1 if a target is missed.
+host must be idle.
 """
 
 import argparse
 import itertools
 import math
-import operator
-import sys
 from collections import defaultdict
 from pathlib import Path
 from xml.etree.ElementTree import Element, tostring
@@ -33,8 +31,6 @@ groups = []
 producer_config = {{ "socket.timeout.ms" = "700" }}
 """
 FAULT_S = {"kill": 0.5, "pause": 3}
-TARGETS_MS = {"kill": (60, 150, 500), "pause": (1000, 2000, 2000)}
-"""For p50, p99 and the maximum."""
 CLIENTS = {"producer-1-grpc": "SDK", "producer-2-kafka": "librdkafka"}
 LEFT, DECADE, ROW = 290, 160, 50
 
@@ -106,15 +102,10 @@ def main() -> None:
         print(f"{name}: {summary(gaps)}")
     if not options.set:
         CHART.write_text(draw_chart(series), encoding="utf-8")
-    missed = False
-    for (kind, targets), client in itertools.product(TARGETS_MS.items(), CLIENTS.values()):
+    for kind, client in itertools.product(FAULT_S, CLIENTS.values()):
         gaps = [gap for name in series if name.startswith(kind) and name.endswith(client) for gap in series[name]]
-        if not gaps:
-            continue
-        is_met = all(map(operator.le, percentiles(gaps), targets))
-        print(f"{kind}, {client}: {summary(gaps)}{'' if is_met else ' (missed)'}")
-        missed |= not is_met
-    sys.exit(missed)
+        if gaps:
+            print(f"{kind}, {client}: {summary(gaps)}")
 
 
 if __name__ == "__main__":

@@ -1,1 +1,0 @@
-"""Measures what the console costs a node."""
