@@ -3,8 +3,8 @@
 from collections.abc import Iterator
 
 from ottla.cluster.counters import AuditCounters
-from ottla.cluster.metrics.exposition import Family, MetricKind, one
 from ottla.cluster.security.audit.events import AuditKind
+from ottla.prometheus import Family, MetricKind, one
 
 _COUNTED = (
     ("ottla_logins_total", AuditKind.LOGIN, "Successful logins."),

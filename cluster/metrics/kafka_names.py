@@ -12,11 +12,10 @@ from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.audit_names import audit_families
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
-from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one
-from ottla.cluster.metrics.histograms import histogram
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.kraft.raft.ready import Role
+from ottla.prometheus import Family, MetricKind, Sample, histogram, labels, one
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
 ERRORS_OF_METADATA = 0

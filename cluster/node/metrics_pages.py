@@ -7,9 +7,9 @@ from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json,
 from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
-from ottla.cluster.metrics.exposition import OPENMETRICS, PLAIN, Family, render
 from ottla.cluster.node.node_survey import FRESH_S, NodeSurvey
 from ottla.kraft.metadata_cache import Metadata
+from ottla.prometheus import OPENMETRICS, PLAIN, Family, render
 
 SPELLINGS = {"strimzi": kafka_names.STRIMZI, "confluent": kafka_names.CONFLUENT}
 

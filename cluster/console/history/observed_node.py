@@ -9,13 +9,13 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.metrics.exposition import Family
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata_cache import Metadata
+from ottla.prometheus import Family
 from ottla.storage.disk import Disk
 
 

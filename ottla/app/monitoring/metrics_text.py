@@ -3,9 +3,8 @@
 from collections.abc import Callable, Iterator
 
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts
-from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, text
-from ottla.cluster.metrics.histograms import histogram
 from ottla.histogram import Durations
+from ottla.prometheus import Family, MetricKind, Sample, histogram, labels, text
 
 COUNTER, GAUGE = MetricKind.COUNTER, MetricKind.GAUGE
 LAST_BUCKET = 39

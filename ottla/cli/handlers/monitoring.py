@@ -12,9 +12,9 @@ from ottla.cli.terminal import echo
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
-from ottla.cluster.metrics.exposition import PLAIN
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.prometheus import PLAIN
 
 
 class _AnyHost(AllowedHosts):

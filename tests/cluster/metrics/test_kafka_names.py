@@ -8,7 +8,6 @@ from ottla.cluster.counters import IsrChanges, TopicCounters
 from ottla.cluster.metrics import kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.cluster_facts import ClusterFacts
-from ottla.cluster.metrics.exposition import render
 from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI, MetricSpelling
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
 from ottla.cluster.metrics.process import ProcessFacts
@@ -17,6 +16,7 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.raft.membership import Member
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import RaftStatus
+from ottla.prometheus import render
 
 
 def facts(*, is_controller: bool = False) -> NodeSnapshot:

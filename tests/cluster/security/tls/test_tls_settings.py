@@ -10,11 +10,11 @@ from cryptography.hazmat.primitives import serialization
 
 from ottla.certificates.certificate_folder import CertificateFolder
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.metrics.exposition import text
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.node_config import SettingsSources, load
 from ottla.cluster.settings.security_protocols import SecurityProtocol, listener_config, refuse_insecure_listeners
+from ottla.prometheus import text
 from tests.certificates import new_certificates
 
 CANARY = "canary-4711"

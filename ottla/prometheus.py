@@ -1,4 +1,4 @@
-"""Renders metrics as text for Prometheus, in slices so that the event loop stays responsive.
+"""Renders the metrics of nodes and apps as text for Prometheus.
 
 Formats: Prometheus text 0.0.4 and OpenMetrics 1.0.0.
 """
@@ -8,9 +8,13 @@ from collections.abc import Iterable, Iterator
 from enum import Enum
 from typing import NamedTuple
 
-from ottla.cluster.event_loop.slices import SLICE
+from ottla.histogram import Durations
 
 SERIES_MAX = 20_000
+MAX_SERIES_PER_STEP = 100
+"""`render` yields to the event loop after so many, because a scrape must not delay requests."""
+FIRST_BUCKET, LAST_BUCKET = 18, 35
+"""From a quarter of a millisecond to half a minute."""
 
 PLAIN = "text/plain; version=0.0.4; charset=utf-8"
 OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
@@ -57,6 +61,26 @@ def one(name: str, kind: MetricKind, meaning: str, value: float) -> Family:
     return Family(name, kind, meaning, (Sample("", value),))
 
 
+def histogram(name: str, meaning: str, rows: list[tuple[str, Durations]], last: int = LAST_BUCKET) -> Family:
+    """Return a Prometheus histogram in seconds. rows: labels without braces, and the durations counted under them.
+    last: the largest bucket, up to 2**last nanoseconds.
+    """
+    return Family(name, MetricKind.HISTOGRAM, meaning, _buckets(rows, last))
+
+
+def _buckets(rows: list[tuple[str, Durations]], last: int) -> Iterator[Sample]:
+    for where, durations in rows:
+        seen, comma = 0, "," if where else ""
+        for index, inside in enumerate(durations.buckets):
+            seen += inside
+            if FIRST_BUCKET <= index <= last:
+                yield Sample(f'{{{where}{comma}le="{(1 << index) / 1e9}"}}', seen, "_bucket")
+        yield Sample(f'{{{where}{comma}le="+Inf"}}', durations.count, "_bucket")
+        braces = f"{{{where}}}" if where else ""
+        yield Sample(braces, durations.total_ns / 1e9, "_sum")
+        yield Sample(braces, durations.count, "_count")
+
+
 def text(families: Iterable[Family]) -> str:
     """Render a small number of series at once."""
     return "".join(f"{line}\n" for family in families for line in _lines(family, openmetrics=False))
@@ -77,7 +101,7 @@ async def render(families: Iterable[Family], *, openmetrics: bool) -> list[bytes
                 shown += 1
             else:
                 dropped += 1
-            if (shown + dropped) % SLICE == 0:
+            if (shown + dropped) % MAX_SERIES_PER_STEP == 0:
                 slices.append(_joined(lines))
                 lines = []
                 await asyncio.sleep(0)

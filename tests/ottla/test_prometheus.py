@@ -4,10 +4,9 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.metrics import exposition
-from ottla.cluster.metrics.exposition import Family, MetricKind, Sample, labels, one, render
-from ottla.cluster.metrics.histograms import histogram
+from ottla import prometheus
 from ottla.histogram import Durations
+from ottla.prometheus import Family, MetricKind, Sample, histogram, labels, one, render
 
 
 def text(*families: Family, openmetrics: bool = False) -> str:
@@ -37,7 +36,7 @@ def test_a_family_without_series_is_not_mentioned() -> None:
 
 
 def test_excess_series_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(exposition, "SERIES_MAX", 10)
+    monkeypatch.setattr(prometheus, "SERIES_MAX", 10)
     found = text(
         Family("many", MetricKind.GAUGE, "Many.", (Sample(labels(n=n), n) for n in range(17))),
         one("more", MetricKind.GAUGE, "More.", 1),
