@@ -52,7 +52,7 @@ class GroupLag(NamedTuple):
 
 
 class CoordinatedGroup(NamedTuple):
-    """One group. coordinator: the node that coordinates it. retries, is_outage: as in `GroupReport`."""
+    """One group. coordinator: the node that coordinates it. retries, is_outage: as in `GroupState`."""
 
     group_id: str
     coordinator: int

@@ -1,7 +1,7 @@
-"""Reports that nodes exchange for metrics: the partitions each one leads and the groups it coordinates."""
+"""Collects the partitions that a node leads and the groups that it coordinates, for metrics and for the console."""
 
 import asyncio
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec import Struct
 
@@ -9,13 +9,14 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.views import members_count
+from ottla.cluster.groups.views import described, members_count, topics_subscribed
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.errors import OttlaError
+from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import parse_header
 from ottla.retries.core import retry_summary
 
@@ -23,6 +24,8 @@ POSITIONS_MAX = 20_000
 """Maximum number of offsets in a report, which must fit into a frame between nodes. Further groups are left out."""
 AGES_MAX = 2_000
 """The maximum number of records looked up for one request."""
+EarlierOffsets = Callable[[str, str], Sequence[float]]
+"""Returns the earlier offsets of a topic and a group, by partition."""
 
 
 class LedPartition(Struct, frozen=True, array_like=True):
@@ -45,10 +48,32 @@ class CommittedPosition(Struct, frozen=True, array_like=True):
     offset: int
 
 
-class GroupReport(Struct, frozen=True, array_like=True):
-    """One group. members: the current number of members. retries: records that wait for a retry. is_outage: the group's
-    handlers fail for most keys.
+class PositionState(Struct, frozen=True, array_like=True, gc=False):
+    """A committed offset. offset_before: at the time that the console's trends compare with, -1 if unknown."""
+
+    topic: str
+    partition: int
+    offset: int
+    committed_ms: int = 0
+    offset_before: int = -1
+
+
+class GroupState(Struct, frozen=True, array_like=True):
+    """A group as its coordinator sees it. retries: records that wait for a retry. is_outage: the group's handlers fail
+    for most keys. subscribed: the existing topics that its members read.
     """
+
+    group: str
+    state: str
+    members: int
+    positions: list[PositionState]
+    retries: int = 0
+    is_outage: bool = False
+    subscribed: list[str] = []
+
+
+class GroupReport(Struct, frozen=True, array_like=True):
+    """The part of a `GroupState` that is sent for metrics."""
 
     group_id: str
     members: int
@@ -98,11 +123,12 @@ ASK_REPORTER: RpcMethod[ReporterQuery, ReporterReply] = RpcMethod(
 class Reporter:
     """Reports the state of this node, in steps that yield to the event loop."""
 
-    def __init__(self, node_id: int, replicas: ReplicaManager, coordinators: Coordinators) -> None:
+    def __init__(self, node_id: int, replicas: ReplicaManager, coordinators: Coordinators, metadata: Metadata) -> None:
         self.node_id = node_id
         self.scrapes = ScrapeTimes()
         self._replicas = replicas
         self._coordinators = coordinators
+        self._metadata = metadata
 
     async def handle_rpc(self, question: ReporterQuery) -> ReporterReply:
         """Answer another node."""
@@ -117,17 +143,40 @@ class Reporter:
     async def report(self) -> NodeReport:
         """Return the partitions that this node leads and the groups that it coordinates."""
         partitions = [_led(each) async for each in in_slices(list(self._replicas.led()))]
-        groups: list[GroupReport] = []
-        positions = dropped = 0
-        for shard in self._coordinators.shards():
-            for group_id in _group_ids(shard):
-                if positions > POSITIONS_MAX:
-                    dropped += 1
-                    continue
-                groups.append(await _group(shard, group_id))
-                positions += 1 + len(groups[-1].positions)
-                await asyncio.sleep(0)
-        return NodeReport(self.node_id, tuple(partitions), tuple(groups), dropped)
+        groups, left_out = await self.collect_groups(lambda _topic, _group: ())
+        reports = []
+        async for group in in_slices(groups, 10):
+            positions = [
+                CommittedPosition(at.topic, at.partition, at.offset) async for at in in_slices(group.positions)
+            ]
+            reports.append(GroupReport(group.group, group.members, tuple(positions), group.retries, group.is_outage))
+        return NodeReport(self.node_id, tuple(partitions), tuple(reports), left_out)
+
+    async def collect_groups(self, earlier_offsets: EarlierOffsets) -> tuple[list[GroupState], int]:
+        """Return the groups that this node coordinates, and the number of those beyond POSITIONS_MAX."""
+        groups, entries, left_out = [], 0, 0
+        async for coordinator, group in in_slices(coordinated_groups(self._coordinators.shards()), 10):
+            if entries > POSITIONS_MAX:
+                left_out += 1
+                continue
+            groups.append(await self._group(coordinator, group, earlier_offsets))
+            entries += 1 + len(group) // 100 + len(groups[-1].positions) + len(groups[-1].subscribed)
+        return groups, left_out
+
+    async def _group(self, coordinator: Coordinator, group: str, earlier_offsets: EarlierOffsets) -> GroupState:
+        before: dict[str, Sequence[float]] = {}
+        positions, summaries = [], []
+        async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
+            if topic not in before:
+                before[topic] = earlier_offsets(topic, group)
+            earlier = offset_in(before[topic], partition)
+            positions.append(PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier))
+            if at.metadata:
+                summaries.append(retry_summary.read(at.metadata))
+        retries, state = retry_summary.total(summaries), described(coordinator, group).state
+        members = members_count(coordinator, group)
+        subscribed = sorted(topics_subscribed(coordinator, group) & self._metadata.image.topics_by_name.keys())
+        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
 
     async def ages(self, positions: Iterable[CommittedPosition]) -> list[int]:
         """Return the timestamps of records in milliseconds since the Unix epoch."""
@@ -140,26 +189,27 @@ class Reporter:
         return found
 
 
+def coordinated_groups(shards: list[CoordinatorShard[Coordinator]]) -> Iterator[tuple[Coordinator, str]]:
+    """Yield each group of the shards that are loaded, with its coordinator."""
+    for shard in shards:
+        try:
+            coordinator = shard.require_loaded()
+        except OttlaError:
+            # The shard is loading or moving to another node.
+            continue
+        for group in coordinator.group_ids():
+            yield coordinator, group
+
+
+def offset_in(sample: Sequence[float], partition: int) -> int:
+    """Return a partition's offset in a sample of its topic, or -1."""
+    return int(sample[partition]) if 0 <= partition < len(sample) else -1
+
+
 def _led(partition: Partition) -> LedPartition:
     number = partition.identity.partition
     start = partition.log.log_start_offset
     return LedPartition(partition.topic, number, start, partition.high_watermark)
-
-
-def _group_ids(shard: CoordinatorShard[Coordinator]) -> list[str]:
-    try:
-        return shard.require_loaded().group_ids()
-    except OttlaError:
-        # The shard is loading or moving to another node.
-        return []
-
-
-async def _group(shard: CoordinatorShard[Coordinator], group_id: str) -> GroupReport:
-    offsets = shard.machine.offsets.of(group_id)
-    positions = [CommittedPosition(*where, at.offset) async for where, at in in_slices(list(offsets.items()))]
-    retries = retry_summary.total([retry_summary.read(at.metadata) for at in offsets.values() if at.metadata])
-    members = members_count(shard.machine, group_id)
-    return GroupReport(group_id, members, tuple(positions), retries.waiting, retries.is_outage)
 
 
 def _timestamp_ms(partition: Partition, offset: int) -> int:

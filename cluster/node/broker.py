@@ -354,7 +354,7 @@ class Broker:
 
     def _make_reporting(self) -> None:
         """Create the parts that report measurements of this node and the cluster."""
-        self.reporter = Reporter(self.node_id, self.replicas, self.coordinators)
+        self.reporter = Reporter(self.node_id, self.replicas, self.coordinators, self.metadata)
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 
     def _connect(self) -> None:

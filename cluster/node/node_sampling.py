@@ -21,6 +21,7 @@ def observe_broker(broker: Broker, listeners: Sequence[ConnectedClients], metric
         broker.replicas,
         broker.follower,
         broker.coordinators,
+        broker.reporter,
         broker.quotas,
         listeners,
         metrics,

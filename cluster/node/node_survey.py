@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 
 from ottla.cluster.counters import NodeCounters, TrafficCounters
+from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
@@ -32,9 +33,8 @@ class NodeSurvey:
         self._broker = broker
         self._counters = counters
         self._connections = connections
-        self._looking = asyncio.Lock()
-        self._facts: NodeSnapshot | None = None
-        self._looked_s = self._remembered_s = -RECENT_S
+        self._snapshots = RecentResult(self, FRESH_S)
+        self._remembered_s = -RECENT_S
         self._before: dict[str, Durations] = {}
         self._remembered: dict[str, Durations] = {}
         self._grown = (0.0, 0)
@@ -47,15 +47,11 @@ class NodeSurvey:
 
     async def facts(self) -> NodeSnapshot:
         """Return facts that are at most a second old."""
-        async with self._looking:
-            now_s = asyncio.get_running_loop().time()
-            if self._facts is None or now_s - self._looked_s >= FRESH_S:
-                self._facts = await self._collect_facts(now_s)
-                self._looked_s = now_s
-            return self._facts
+        return await self._snapshots.get_recent()
 
-    async def _collect_facts(self, now_s: float) -> NodeSnapshot:
-        broker = self._broker
+    async def fetch_result(self) -> NodeSnapshot:
+        """Collect the facts now."""
+        broker, now_s = self._broker, asyncio.get_running_loop().time()
         partitions = list(broker.replicas.partitions.values())
         _keep_topics(self._counters.traffic, partitions)
         replicas = [_replica(each) async for each in in_slices(partitions)]

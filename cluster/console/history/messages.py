@@ -5,6 +5,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from ottla.cluster.console.history.series import SeriesKey
+from ottla.cluster.metrics.reports import GroupState
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
 
@@ -40,28 +41,6 @@ class TopicState(Struct, frozen=True, array_like=True, gc=False):
     replicas: dict[int, ReplicaState]
     rates: TrafficRates = TrafficRates()
     dead_letters: int | None = None
-
-
-class PositionState(Struct, frozen=True, array_like=True, gc=False):
-    """A committed offset. offset_before: at `GetNodeState.before_s`, -1 if unknown."""
-
-    topic: str
-    partition: int
-    offset: int
-    committed_ms: int = 0
-    offset_before: int = -1
-
-
-class GroupState(Struct, frozen=True, array_like=True):
-    """A group as its coordinator sees it. subscribed: the existing topics that its members read."""
-
-    group: str
-    state: str
-    members: int
-    positions: list[PositionState]
-    retries: int = 0
-    is_outage: bool = False
-    subscribed: list[str] = []
 
 
 class FollowerLag(Struct):

@@ -9,6 +9,7 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
+from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -54,6 +55,7 @@ class ObservedNode(NamedTuple):
     replicas: ReplicaManager
     follower: MetadataFollower
     coordinators: Coordinators
+    reporter: Reporter
     quotas: ClientQuotas
     listeners: Sequence[ConnectedClients]
     metrics: MetricFamilies

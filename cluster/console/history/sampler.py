@@ -2,18 +2,15 @@
 
 import asyncio
 import time
-from collections.abc import Iterator
 from enum import IntEnum
 from operator import attrgetter
 
 from ottla.cluster.console.history.observed_node import ObservedNode
 from ottla.cluster.console.history.series import HOUR_S, UNKNOWN, SampleSeries, SeriesKey, SeriesStore
-from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.groups.coordinator import Coordinator
+from ottla.cluster.metrics.reports import coordinated_groups
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.errors import OttlaError
 from ottla.histogram import Durations
 from ottla.node_log import get_logger
 
@@ -141,15 +138,3 @@ class NodeSampler:
     def _unknown(self, topic: str) -> list[float]:
         found = self._node.metadata.image.topic(topic)
         return [] if found is None else [UNKNOWN] * len(found.partitions)
-
-
-def coordinated_groups(shards: list[CoordinatorShard[Coordinator]]) -> Iterator[tuple[Coordinator, str]]:
-    """Yield each group of the shards that are loaded, with its coordinator."""
-    for shard in shards:
-        try:
-            coordinator = shard.require_loaded()
-        except OttlaError:
-            # The shard is loading or moving to another node.
-            continue
-        for group in coordinator.group_ids():
-            yield coordinator, group

@@ -6,10 +6,8 @@ from importlib.metadata import version
 from ottla.cluster.console.history.dead_letter_counts import DeadLetterCount
 from ottla.cluster.console.history.messages import (
     FollowerLag,
-    GroupState,
     NodeState,
     NodeVitals,
-    PositionState,
     ReplicaState,
     TopicState,
     TrafficRates,
@@ -21,18 +19,14 @@ from ottla.cluster.console.history.sampler import (
     TRAFFIC,
     NodeColumn,
     NodeSampler,
-    coordinated_groups,
     read_traffic,
 )
 from ottla.cluster.console.history.series import SeriesKey
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.views import described, members_count, topics_subscribed
 from ottla.cluster.metrics.process import ProcessFacts, process_facts
-from ottla.cluster.metrics.reports import POSITIONS_MAX
+from ottla.cluster.metrics.reports import offset_in
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.retries.core import retry_summary
 from ottla.retries.topic_names import DEAD_LETTERS
 
 RATE_S = 3
@@ -63,7 +57,9 @@ class StateReporter:
         dead_letters = await self._count_dead_letters(by_topic)
         # Offsets first: a lag is then too large by the records of a moment, and never negative.
         loaded = sum(shard.is_loaded for shard in self._node.coordinators.shards())
-        groups, left_out = await self._groups(before_s)
+        groups, left_out = await self._node.reporter.collect_groups(
+            lambda topic, group: self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
+        )
         followers: dict[int, FollowerLag] = {}
         topics, logs_bytes = {}, 0
         async for topic, partitions in in_slices(by_topic.items(), 20):
@@ -89,7 +85,7 @@ class StateReporter:
                     if behind.get(node_id):
                         total.lag += behind[node_id]
                         total.lag_ms = max(total.lag_ms, self._node.clock.now_ms() - progress.caught_up_ms)
-        earlier = _offset_in(before, partition.identity.partition)
+        earlier = offset_in(before, partition.identity.partition)
         return ReplicaState(
             log.size_bytes, log.log_start_offset, log.log_end_offset, partition.high_watermark, earlier, behind
         )
@@ -112,31 +108,6 @@ class StateReporter:
         for count in [each for each in self._dead_letters.values() if each.is_behind][:DEAD_LETTER_READS]:
             await count.read_on()
         return {key[0].topic: each.waiting async for key, each in in_slices(self._dead_letters.items(), 10)}
-
-    async def _groups(self, before_s: int) -> tuple[list[GroupState], int]:
-        groups, positions, left_out = [], 0, 0
-        async for coordinator, group in in_slices(coordinated_groups(self._node.coordinators.shards()), 10):
-            if positions > POSITIONS_MAX:
-                left_out += 1
-                continue
-            groups.append(await self._group(coordinator, group, before_s))
-            positions += 1 + len(group) // 100 + len(groups[-1].positions) + len(groups[-1].subscribed)
-        return groups, left_out
-
-    async def _group(self, coordinator: Coordinator, group: str, before_s: int) -> GroupState:
-        before: dict[str, list[float]] = {}
-        positions, summaries = [], []
-        async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
-            if topic not in before:
-                before[topic] = self._sampler.sample_at(SeriesKey("offsets", topic, group), before_s)
-            earlier = _offset_in(before[topic], partition)
-            positions.append(PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier))
-            if at.metadata:
-                summaries.append(retry_summary.read(at.metadata))
-        retries, state = retry_summary.total(summaries), described(coordinator, group).state
-        members = members_count(coordinator, group)
-        subscribed = sorted(topics_subscribed(coordinator, group) & self._node.metadata.image.topics_by_name.keys())
-        return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
 
     async def _status(self, logs_bytes: int, lost_logs: int) -> NodeVitals:
         node = self._node
@@ -178,7 +149,3 @@ class StateReporter:
             return 0.0
         used_s, passed_s = (now[each] - then[each] for each in (NodeColumn.CPU_S, NodeColumn.TIME_S))
         return round(used_s / passed_s, 3)
-
-
-def _offset_in(sample: list[float], partition: int) -> int:
-    return int(sample[partition]) if 0 <= partition < len(sample) else -1

@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ottla.cluster.console.history.messages import GroupState, NodeState, ReplicaState, TopicState
-from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.cluster.console.history.messages import NodeState, ReplicaState, TopicState
+from ottla.cluster.metrics.reports import CommittedPosition, GroupState
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 

@@ -3,11 +3,10 @@
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from ottla.cluster.console.history.messages import PositionState
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
 from ottla.cluster.metrics.cluster_facts import total_lag
-from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.cluster.metrics.reports import CommittedPosition, PositionState
 
 STEADY_S = 7
 """Consumers commit every five seconds by default, so a lag varies by the records of this time without any trend."""

@@ -8,14 +8,7 @@ from uuid import uuid4
 import pytest
 from msgspec.structs import replace
 
-from ottla.cluster.console.history.messages import (
-    GroupState,
-    NodeState,
-    NodeVitals,
-    PositionState,
-    ReplicaState,
-    TopicState,
-)
+from ottla.cluster.console.history.messages import NodeState, NodeVitals, ReplicaState, TopicState
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_lag import group_summary, lag_progress, position_lag
 from ottla.cluster.console.views.group_responses import GroupSummary
@@ -30,7 +23,7 @@ from ottla.cluster.console.views.problems import (
     most_serious_first,
     node_problems,
 )
-from ottla.cluster.metrics.reports import CommittedPosition
+from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 
 NOW_MS = 100_000

@@ -7,17 +7,11 @@ from uuid import uuid4
 
 import pytest
 
-from ottla.cluster.console.history.messages import (
-    GroupState,
-    NodeState,
-    NodeVitals,
-    PositionState,
-    ReplicaState,
-    TopicState,
-)
+from ottla.cluster.console.history.messages import NodeState, NodeVitals, ReplicaState, TopicState
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.topic_views import topic_summary
 from ottla.cluster.console.views.visible_groups import VisibleGroups
+from ottla.cluster.metrics.reports import GroupState, PositionState
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
