@@ -1,6 +1,7 @@
 """Consume: each stream is a member of a consumer group. When it ends, other members get its unacknowledged records."""
 
 import asyncio
+from typing import cast
 
 import grpc.aio
 
@@ -17,7 +18,7 @@ from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
-from ottla.cluster.messaging.consumers.record_too_large import RecordExceedsResponseError, record_exceeds_response
+from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -87,13 +88,14 @@ class GrpcConsume:
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
-                    await session.send()
+                    failure = await session.send()
                     reading.cancel()
             finally:
                 # Records in flight become available to other consumers at once.
-                session.end()
-            if session.refusal is not None:
-                await abort(context, session.refusal)
+                session.stop_keepalives()
+                consumer.abandon()
+            if failure is not None:
+                await abort(context, failure)
 
     async def _options(self, wanted: pb.Subscription, caller: Caller) -> ConsumerOptions:
         """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
@@ -145,35 +147,29 @@ class _ConsumeSession:
         self._keepalive = keepalive_timers.add(self, self._sent_s, KEEPALIVE_S)
         self._keepalive_due = False
         self._sent_assignments = 0
-        self._has_requests = self._is_read_only = self._sent_leaving = False
-        self._gives_up = wanted.max_deliveries > 0
-        self._too_large: RecordExceedsResponseError | None = None
-        self.refusal: OttlaError | None = None
-        """The error that ends the call."""
+        self._sent_leaving = False
+        self._max_deliveries = wanted.max_deliveries
 
     async def read(self) -> None:
         """Process requests until the client half-closes the stream or sends an invalid one."""
-        consumer = self._consumer
-        while True:
-            message: object = await self._context.read()
-            if not isinstance(message, pb.ConsumeRequest):
-                break
-            self._has_requests = True
+        consumer, has_requests = self._consumer, False
+        while isinstance(message := cast("object", await self._context.read()), pb.ConsumeRequest):
+            has_requests = True
             try:
                 self._apply_request(message)
             except (InvalidRequestError, AuthorizationError) as error:
-                self.refusal = error
+                consumer.state.fail(error)
                 consumer.changed.set()
                 return
         # The client can no longer acknowledge anything.
         await self._wait_to_leave()
-        if self._has_requests:
+        if has_requests:
             # Records in flight become available to other consumers at once. The client left, so it needs no `leaving`.
             self._sent_leaving = True
             consumer.abandon()
         else:
             # The client still gets the records that are available now, for reading only.
-            self._is_read_only = True
+            consumer.state.apply_event("half-close")
             self.stop_keepalives()
             consumer.changed.set()
 
@@ -189,46 +185,38 @@ class _ConsumeSession:
             consumer.records.acknowledge(message.ack)
         if message.ack_through:
             consumer.records.acknowledge(message.ack_through, through=True)
-        for each in message.nack:
-            check_delay(each.delay_ms)
-            consumer.records.refuse(each.ack_id, each.delay_ms, reject=each.reject)
+        for nack in message.nack:
+            check_delay(nack.delay_ms)
+            consumer.records.nack(nack.ack_id, nack.delay_ms, reject=nack.reject)
         if message.drain:
-            consumer.records.stop_delivering()
+            consumer.drain()
 
-    async def send(self) -> None:
-        """Send responses, with keepalives in between."""
+    async def send(self) -> OttlaError | None:
+        """Send responses, with keepalives in between. Returns the error that ends the call, if any."""
         # This never ends during a write: gRPC would report the end of the call as a bug.
-        consumer = self._consumer
-        while self.refusal is None and consumer.refusal is None and not consumer.has_ended:
+        consumer, state = self._consumer, self._consumer.state
+        while state.error is None and not state.has_ended:
             consumer.changed.clear()
             try:
                 consumer.check_rights()
             except AuthorizationError as error:
-                self.refusal = error
-                break
+                return error
             response = self._response()
-            if response is None and self._keepalive_due:
-                response = pb.ConsumeResponse()
-            if response is not None:
-                await self._context.write(response)
+            if response is not None or self._keepalive_due:
+                await self._context.write(response or pb.ConsumeResponse())
                 self._sent_s, self._keepalive_due = self._now_s(), False
-            elif consumer.records.is_stopped and not consumer.is_leaving and consumer.is_settled:
-                return
-            elif self._too_large is not None and consumer.is_settled:
-                # Nothing else is in flight, so ending the call with an error does no harm.
-                self.refusal = self._too_large
-            elif not self._is_read_only:
+            elif state.ends_when_settled and consumer.is_settled:
+                return None if state.phase == "draining" else state.deferred_error
+            elif not state.is_read_only:
                 await self._wait_for_changes()
             elif await self._wait_for_more():
-                return
-        self.refusal = self.refusal or consumer.refusal
-        if self.refusal is not None:
-            return
-        if not consumer.is_leaving:
-            self.refusal = ConsumerClosedError("this node's part of the stream has failed: open another stream")
-        elif consumer.commits.have_outcomes:
+                return None
+        if state.phase == "failed":
+            state.fail(ConsumerClosedError("this node's part of the stream has failed: open another stream"))
+        if state.error is None and consumer.commits.have_outcomes:
             # Send the outcomes of the last acknowledgements.
             await self._context.write(self._response() or pb.ConsumeResponse())
+        return state.error
 
     async def _wait_for_changes(self) -> None:
         try:
@@ -262,14 +250,6 @@ class _ConsumeSession:
         """Stop sending keepalives."""
         self._keepalive.pop(self, None)
 
-    def end(self) -> None:
-        """Close the consumer after the end of the stream."""
-        self.stop_keepalives()
-        if self._is_read_only:
-            self._consumer.leave(0)
-        else:
-            self._consumer.abandon()
-
     async def _wait_for_more(self) -> bool:
         """Wait for more records for a client that can only read. Returns whether the time is up."""
         max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.claimed else KEEPALIVE_S
@@ -284,12 +264,12 @@ class _ConsumeSession:
         """Return the next response, or None if there is nothing to send."""
         consumer = self._consumer
         response = pb.ConsumeResponse()
-        while found := consumer.take_records(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
-            for each in found:
-                put(response.records.add(), each, text=self._text)
-            if len(found) > 1 or response.ByteSize() <= self._max_bytes:
+        while records := consumer.take_records(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
+            for record in records:
+                put(response.records.add(), record, text=self._text)
+            if len(records) > 1 or response.ByteSize() <= self._max_bytes:
                 break
-            self._refuse(found[0], response.ByteSize())
+            self._nack_too_large(records[0], response.ByteSize())
             response.Clear()
         if consumer.commits.have_outcomes:
             acked, lost = consumer.commits.take_outcomes()
@@ -300,20 +280,20 @@ class _ConsumeSession:
             for topic, partition in consumer.partitions.names:
                 response.assigned.add(topic=topic, partition=partition)
             return response
-        if consumer.is_leaving and not self._sent_leaving:
+        if consumer.state.is_leaving and not self._sent_leaving:
             response.leaving = self._sent_leaving = True
         return response if response.ListFields() else None
 
-    def _refuse(self, delivery: DeliveredRecord, size: int) -> None:
-        """Refuse a record that is larger than the client accepts, because it would make the client end the stream.
+    def _nack_too_large(self, delivery: DeliveredRecord, size: int) -> None:
+        """Nack a record that is larger than the client accepts, because it would make the client end the stream.
 
         Other records are still delivered.
         """
         error = record_exceeds_response(delivery, size)
-        self._consumer.records.refuse_too_large(delivery, str(error))
-        if not self._gives_up:
+        self._consumer.records.nack_too_large(delivery, str(error))
+        if not self._max_deliveries:
             # The record will never become a dead letter, so only the client's operators can solve this.
-            self._too_large = error
+            self._consumer.state.deferred_error = error
 
 
 def _subscription(first: object) -> pb.Subscription:

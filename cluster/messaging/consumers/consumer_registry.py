@@ -115,7 +115,8 @@ class ConsumerRegistry:
         self._has_given_up = True
         self._left.set()
         for consumer in tuple(self._consumers.values()):
-            consumer.give_up(NotServingError("this node has lost its cluster: open the stream on another node"))
+            consumer.state.fail(NotServingError("this node has lost its cluster: open the stream on another node"))
+            consumer.leave(0)
 
     def _confirm_memberships(self) -> None:
         for consumer in self._consumers.values():

@@ -2,7 +2,7 @@
 
 import asyncio
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import nullcontext, suppress
 from typing import Protocol
 
@@ -74,8 +74,6 @@ class HostedGroupMember:
         self._membership = MemberProtocol(member_id, wanted)
         self._rng = rng
         self._woken = asyncio.Event()
-        self.refusal: OttlaError | None = None
-        """The error that ended `run_heartbeats`."""
 
     @property
     def ref(self) -> MemberRef:
@@ -96,21 +94,21 @@ class HostedGroupMember:
         """Send a heartbeat soon, because the coordinator has news."""
         self._woken.set()
 
-    async def run_heartbeats(self, owner: AssignmentListener) -> None:
-        """Run until cancelled or until the coordinator refuses the member (`refusal`)."""
-        await without_cycles(self._heartbeat_loop(owner))
+    async def run_heartbeats(self, owner: AssignmentListener, on_refusal: Callable[[OttlaError], None]) -> None:
+        """Run until cancelled or until the coordinator refuses the member."""
+        await without_cycles(self._heartbeat_loop(owner, on_refusal))
 
-    async def _heartbeat_loop(self, owner: AssignmentListener) -> None:
+    async def _heartbeat_loop(self, owner: AssignmentListener, on_refusal: Callable[[OttlaError], None]) -> None:
         membership = self._membership
         async with asyncio.TaskGroup() as tasks:
-            while self.refusal is None:
+            while True:
                 service_epoch = await self._service_epoch.begun()
                 request = membership.request()
                 try:
                     answer = await self._send_heartbeat(request)
                 except OttlaError as error:
                     if error.code not in FENCED:
-                        self.refusal = error
+                        on_refusal(error)
                         return
                     log.info("a consumer rejoins its group", member=self.member_id, reason=str(error))
                     await owner.lose(membership.fenced())

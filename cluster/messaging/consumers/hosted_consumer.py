@@ -8,13 +8,13 @@ from ottla.cluster.groups.consumer.host import HostNode
 from ottla.cluster.messaging.consumers.assigned_partitions import AssignedPartitions
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
+from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, RecordMemory
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.security.caller import Caller
-from ottla.errors import OttlaError
 
 LEAVE_MAX_WAIT_S = 1.0
 """How long a consumer without partitions waits for a slot to leave its group."""
@@ -33,11 +33,8 @@ class HostedConsumer:
         self._node = node
         self._options = options
         self._max_wait_s = 0.0
-        self._refusal: OttlaError | None = None
         self._leaving = asyncio.Event()
-        self.is_leaving = False
-        """Whether the consumer is leaving its group."""
-        self.has_ended = False
+        self.state = ConsumerState()
         self.changed = asyncio.Event()
         name = f"{node.rng.getrandbits(48):x}"
         node_id, broker_epoch = node.incarnation.node_id, node.incarnation.broker_epoch
@@ -54,16 +51,11 @@ class HostedConsumer:
             node, options, self._rights, self.member_id, self.commits, self.records, self.changed
         )
 
-    @property
-    def refusal(self) -> OttlaError | None:
-        """Return the error that has ended the group membership."""
-        return self._refusal or self._member.refusal
-
     async def run_consumer(self) -> None:
-        """Run until `leave`, or until the group refuses the consumer (`refusal`)."""
+        """Run until `leave`, or until the group refuses the consumer."""
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
-            working = tasks.create_task(self._member.run_heartbeats(self.partitions))
+            working = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
             committing = tasks.create_task(self.commits.run_offset_commits(self.partitions.workers))
             leaving = tasks.create_task(self._leaving.wait())
             try:
@@ -88,30 +80,31 @@ class HostedConsumer:
                 if was_member:
                     await self._member.leave()
 
+    def drain(self) -> None:
+        """Deliver no more records. The client can still acknowledge those that it has."""
+        self.state.apply_event("drain")
+        self.changed.set()
+
     def leave(self, max_wait_s: float) -> None:
         """Deliver no more records. Leave the group when all are settled, or after `max_wait_s`."""
-        self.is_leaving = True
-        self.records.stop_delivering()
+        self.state.apply_event("leave")
+        self.changed.set()
         self._max_wait_s = max_wait_s
         self._leaving.set()
 
     def abandon(self) -> None:
         """Leave the group because the client has disconnected.
 
-        If deliveries are limited, its records count as delivered, unless this node has ended the stream itself.
+        If deliveries are limited, its records count as delivered, unless it could not acknowledge them or this node
+        has ended the stream itself.
         """
-        if self._options.max_deliveries and not self.is_leaving:
+        if self._options.max_deliveries and self.state.phase in ("open", "draining"):
             self.records.abandon()
-        self.leave(0)
-
-    def give_up(self, refusal: OttlaError) -> None:
-        """End the stream with an error, because this node can no longer serve the client."""
-        self._refusal = refusal
         self.leave(0)
 
     def ended(self) -> None:
         """Release the records after `run_consumer`, and wake the client's stream."""
-        self.has_ended = True
+        self.state.apply_event("end")
         self.changed.set()
         self.records.release_records()
 
@@ -131,8 +124,8 @@ class HostedConsumer:
             self._rights.require_again(chain(self._options.subscription.topics, assigned), self.partitions.changes)
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
-        """Return the next records, or none while the partitions may have been reassigned."""
-        if not (self._node.lease.holds and self._member.is_certain):
+        """Return the next records, or none after a drain or leave and while the partitions may have been reassigned."""
+        if not (self.state.phase in ("open", "read-only") and self._node.lease.holds and self._member.is_certain):
             return []
         return self.records.take_records(max_bytes, max_records)
 

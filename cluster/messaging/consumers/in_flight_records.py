@@ -23,7 +23,7 @@ PARTITION_BYTES = 8 << 20
 READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, more are read only when none of them may be delivered."""
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
-REFUSED = FailureReason(message="not acknowledged by its consumer")
+NACKED = FailureReason(message="not acknowledged by its consumer")
 
 
 class DeliveredRecord(NamedTuple):
@@ -121,19 +121,19 @@ class InFlightRecords:
         self,
         name: str,
         dispatcher: Dispatcher,
-        tail: LogReader,
-        credit: InFlightLimit,
-        room: RecordMemory,
+        reader: LogReader,
+        limit: InFlightLimit,
+        memory: RecordMemory,
         queue: "ReadyPartitions",
     ) -> None:
         """name: unique in the cluster."""
         self.name = name
         self.dispatcher = dispatcher
-        self._reader = tail
-        self._limit = credit
-        self._memory = room
+        self._reader = reader
+        self._limit = limit
+        self._memory = memory
         self._counted = 0
-        room.partitions += 1
+        memory.partitions += 1
         self._queue = queue
         self._in_flight: dict[int, DeliveredRecord] = {}
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
@@ -223,14 +223,12 @@ class InFlightRecords:
         """Return the ids of the records in flight before an offset."""
         return [record.ack_id for each, record in self._in_flight.items() if each < offset]
 
-    def refuse(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
-        """Deliver a record again after `after_ms`, or never with `reject`. Returns False if it is no longer in
-        flight.
-        """
+    def nack(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
+        """Redeliver a record after `after_ms`, or never with `reject`. Returns False if it is no longer in flight."""
         found = self._in_flight.get(offset)
         if found is None or found.attempt != attempt:
             return False
-        reason = REJECTED if reject else REFUSED
+        reason = REJECTED if reject else NACKED
         self.dispatcher.failed(offset, reason, Failure(reject, after_ms))
         self._end_delivery(found)
         return True
@@ -243,7 +241,7 @@ class InFlightRecords:
         self.dispatcher.returned(offset)
         self._end_delivery(found)
 
-    def refuse_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
+    def nack_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
         failure = Failure(kept=True)
         self.dispatcher.failed(delivery.record.offset, FailureReason(message=reason), failure)

@@ -38,20 +38,13 @@ class OutstandingRecords:
         self._readings = 0
         self._held: DeliveredRecord | None = None
         self._last: DeliveredRecord | None = None
-        self.is_stopped = False
-        """Whether delivery has stopped."""
-
-    def stop_delivering(self) -> None:
-        """Deliver no more records. The client can still acknowledge those that it has."""
-        self.is_stopped = True
-        self._consumer_changed.set()
 
     # Partitions.
 
-    def open_partition(self, dispatcher: Dispatcher, tail: LogReader) -> InFlightRecords:
+    def open_partition(self, dispatcher: Dispatcher, reader: LogReader) -> InFlightRecords:
         """Deliver records of a partition from now on."""
         self._readings += 1
-        opened = InFlightRecords(f"{self._name}-{self._readings}", dispatcher, tail, self._limit, self._memory, self)
+        opened = InFlightRecords(f"{self._name}-{self._readings}", dispatcher, reader, self._limit, self._memory, self)
         where = dispatcher.source[1:]
         before = self._latest.get(where)
         if before is not None:
@@ -95,7 +88,7 @@ class OutstandingRecords:
         """Return the next records. Only the first one may exceed `max_bytes`."""
         found: list[DeliveredRecord] = []
         size = 0
-        while len(found) < max_records and not self.is_stopped and not self._must_wait_for_last():
+        while len(found) < max_records and not self._must_wait_for_last():
             record, self._held = self._held_record() or self._next_record(), None
             if record is None:
                 break
@@ -160,17 +153,17 @@ class OutstandingRecords:
                 self._commits.add_late_ack(text)
         self._commit_and_wake_stream()
 
-    def refuse(self, text: str, after_ms: int, *, reject: bool) -> None:
+    def nack(self, text: str, after_ms: int, *, reject: bool) -> None:
         """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
         ack_id = parse_ack_id(text)
         partition = self._partitions.get(ack_id.reading)
-        if partition is None or not partition.refuse(ack_id.offset, ack_id.attempt, after_ms, reject=reject):
+        if partition is None or not partition.nack(ack_id.offset, ack_id.attempt, after_ms, reject=reject):
             self._commits.add_late_ack(text)
         self._commit_and_wake_stream()
 
-    def refuse_too_large(self, record: DeliveredRecord, reason: str) -> None:
+    def nack_too_large(self, record: DeliveredRecord, reason: str) -> None:
         """Count a record that exceeds the client's maximum size as a failed delivery."""
-        self._partitions[record.ack_id.partition(".")[0]].refuse_too_large(record, reason)
+        self._partitions[record.ack_id.partition(".")[0]].nack_too_large(record, reason)
         self._commit_and_wake_stream()
 
     def return_unprocessed(self, text: str) -> None:
@@ -182,9 +175,8 @@ class OutstandingRecords:
             self._commit_and_wake_stream()
 
     def abandon(self) -> None:
-        """Count all records of a disconnected client as delivered, because it did not acknowledge or refuse them."""
+        """Count all records of a disconnected client as delivered, because it did not ack or nack them."""
         held = self._held_record()
         alone = self.count - (held is not None) == 1
-        self.stop_delivering()
         for partition in tuple(self._partitions.values()):
             partition.abandon(held, alone=alone)

@@ -62,8 +62,8 @@ class NodePartitionOwner:
 
     def open(self, dispatcher: Dispatcher, offset: int) -> Executor:
         """Start reading from an offset on and delivering the records."""
-        tail = self._logs.follow(self._source.topic, self._source.partition, offset)
-        return self._records.open_partition(dispatcher, tail)
+        reader = self._logs.follow(self._source.topic, self._source.partition, offset)
+        return self._records.open_partition(dispatcher, reader)
 
     def close(self) -> None:
         """Do nothing: `InFlightRecords.drain` has already stopped the reading."""

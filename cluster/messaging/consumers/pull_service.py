@@ -67,18 +67,18 @@ class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
     reject: bool
 
 
-class Acknowledge(msgspec.Struct, frozen=True, tag=True):
+class Acknowledge(msgspec.Struct, frozen=True, tag=True, rename={"nack": "refuse"}):
     """Acknowledges or refuses records, or extends their leases."""
 
     caller: Caller
     group: str
     ack: Sequence[str]
-    refuse: Sequence[NegativeAck]
+    nack: Sequence[NegativeAck]
     extend: Sequence[str]
 
     def ack_ids(self) -> list[str]:
         """Return the ids of all records in this request."""
-        return [*self.ack, *(each.ack_id for each in self.refuse), *self.extend]
+        return [*self.ack, *(nack.ack_id for nack in self.nack), *self.extend]
 
 
 class ReturnRecords(msgspec.Struct, frozen=True, tag=True):
@@ -190,7 +190,7 @@ class PullService:
         Raises InvalidRequestError, and PeerGoneError when a node that is alive did not answer.
         """
         parts: dict[int, Acknowledge] = {}
-        for name in ("ack", "refuse", "extend"):
+        for name in ("ack", "nack", "extend"):
             for each in getattr(settle, name):
                 node_id = parse_ack_id(each.ack_id if isinstance(each, NegativeAck) else each).node_id
                 part = parts.get(node_id)
@@ -226,8 +226,8 @@ class PullService:
         if found_group is None:
             return PullReply(lost=question.ack_ids())
         self._check_rights(question, found_group.topics)
-        for each in question.refuse:
-            found_group.refuse(each.ack_id, each.after_ms, reject=each.reject)
+        for nack in question.nack:
+            found_group.nack(nack.ack_id, nack.after_ms, reject=nack.reject)
         lost = found_group.extend(question.extend)
         return PullReply(lost=[*lost, *await found_group.acknowledge(question.ack)])
 

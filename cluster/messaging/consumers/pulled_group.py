@@ -52,7 +52,7 @@ class PulledGroup:
     @property
     def is_over(self) -> bool:
         """Return whether the group needs a new instance."""
-        return self._consumer.has_ended or self._consumer.is_leaving
+        return self._consumer.state.has_ended or self._consumer.state.is_leaving
 
     async def pull(
         self, pull_id: str, max_records: int, max_bytes: int, wait_s: float, deadline_s: float
@@ -74,8 +74,8 @@ class PulledGroup:
         try:
             async with asyncio.timeout(wait_s) as self._limits[pull_id], self._turn:
                 while not (found := self._next(max_bytes, max_records)):
-                    if self._consumer.refusal is not None:
-                        raise self._consumer.refusal
+                    if self._consumer.state.error is not None:
+                        raise self._consumer.state.error
                     if self.is_over:
                         return []
                     self._more.clear()
@@ -109,7 +109,7 @@ class PulledGroup:
             if len(self._too_large) > TOO_LARGE_MAX:
                 first = next(iter(self._too_large))
                 del self._too_large[first]
-                consumer.records.refuse(first, TOO_LARGE_AGAIN_MS, reject=False)
+                consumer.records.nack(first, TOO_LARGE_AGAIN_MS, reject=False)
         return found
 
     def return_unprocessed(self, pull_id: str, ack_ids: Iterable[str] = ()) -> None:
@@ -146,10 +146,10 @@ class PulledGroup:
         kept = [await each for each in asked]
         return [each for each, is_kept in zip(wanted, kept, strict=True) if not is_kept]
 
-    def refuse(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
+    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
         """Redeliver a record after `after_ms`, or never with `reject`."""
         self._leased.pop(ack_id, None)
-        self._consumer.records.refuse(ack_id, after_ms, reject=reject)
+        self._consumer.records.nack(ack_id, after_ms, reject=reject)
 
     def extend(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Renew the leases of these records. Returns the ids that are no longer leased."""
@@ -166,11 +166,11 @@ class PulledGroup:
         """Run until no client has pulled for a while."""
         loop = asyncio.get_running_loop()
         consumer = self._consumer
-        while not consumer.has_ended:
+        while not consumer.state.has_ended:
             consumer.changed.clear()
             self._more.set()
             self._resolve_acks()
-            if consumer.is_leaving:
+            if consumer.state.is_leaving:
                 # No client will acknowledge them.
                 while self._too_large:
                     consumer.records.return_unprocessed(self._too_large.popitem()[0])
@@ -178,7 +178,7 @@ class PulledGroup:
             self._take_back(now_s)
             idle_at_s = self._used_s + IDLE_S
             is_idle = not self._waiting and not self._leased and now_s >= idle_at_s
-            if is_idle and not consumer.is_leaving:
+            if is_idle and not consumer.state.is_leaving:
                 # Only once: each call sets `changed`, and this loop would never wait again.
                 consumer.leave(0)
             next_s = min(self._deadlines[0][0] if self._deadlines else idle_at_s, idle_at_s)
@@ -222,4 +222,4 @@ class PulledGroup:
             found = self._leased.get(ack_id)
             if found is not None and found[0] == until_s:
                 del self._leased[ack_id]
-                self._consumer.records.refuse(ack_id, 0, reject=False)
+                self._consumer.records.nack(ack_id, 0, reject=False)

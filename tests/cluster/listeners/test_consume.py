@@ -8,6 +8,7 @@ from typing import Any
 
 from ottla.cluster.event_loop.round_limiter import A_ROUND
 from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, MAX_KEEPALIVES_PER_STEP, GrpcConsume
+from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
@@ -39,9 +40,7 @@ class Idle:
         self._rounds = rounds
         self.left_in = 0
         self.changed = asyncio.Event()
-        self.refusal = None
-        self.has_ended = self.is_leaving = False
-        self.records = SimpleNamespace(is_stopped=False)
+        self.state = ConsumerState()
         self.commits = SimpleNamespace(have_outcomes=False)
         self.partitions = SimpleNamespace(changes=0, claimed=0)
 
@@ -52,9 +51,6 @@ class Idle:
         return ()
 
     def abandon(self) -> None:
-        self.leave(0)
-
-    def leave(self, _max_wait_s: float) -> None:
         self.left_in = self._rounds.number
 
 

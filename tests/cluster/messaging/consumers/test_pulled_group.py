@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.messaging.consumers import pulled_group
+from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
 
 
@@ -14,18 +15,18 @@ class Leaver:
 
     def __init__(self) -> None:
         self.changed = asyncio.Event()
-        self.is_leaving = self.has_ended = False
+        self.state = ConsumerState()
         self.commits = self
 
     def leave(self, max_wait_s: float) -> None:
-        assert not self.is_leaving, "it leaves already"
+        assert not self.state.is_leaving, "it leaves already"
         assert max_wait_s == 0
-        self.is_leaving = True
+        self.state.apply_event("leave")
         self.changed.set()
         asyncio.get_running_loop().call_later(0.01, self._end)
 
     def _end(self) -> None:
-        self.has_ended = True
+        self.state.apply_event("end")
         self.changed.set()
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 from types import SimpleNamespace
 from typing import Any
 
+from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
@@ -114,7 +115,7 @@ def test_a_member_is_certain_when_its_coordinator_has_confirmed_it() -> None:
         wanted = GroupSubscription("g", ("t",), "", None, 1000)
         terms = (coordinator, JoinLimiter(), service_epoch, ANYBODY, "m", wanted)
         member = HostedGroupMember(*terms, random.Random(1))
-        task = asyncio.create_task(member.run_heartbeats(reader))
+        task = asyncio.create_task(member.run_heartbeats(reader, ConsumerState().fail))
         groups.may.set()
         service_epoch.service_changed(True)
         await asyncio.sleep(PAUSE_S)
