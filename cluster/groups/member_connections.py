@@ -76,7 +76,7 @@ class MemberConnections:
         if member is not None:
             self._forget((group_id, member_id), member.connection)
 
-    def broke(self, connection: object) -> list[Disconnection]:
+    def connection_lost(self, connection: object) -> list[Disconnection]:
         """Forget a broken connection. Returns the members that last used it."""
         absent = []
         for who in self._by_connection.pop(connection, ()):

@@ -57,10 +57,10 @@ class Interceptor:
         self._node = node
         self._live = live
         self.produce: ProduceResponder = _Produce(node.produce, live)
-        self.quiet: IdlePollResponder = _AllPolls()
+        self.idle_polls: IdlePollResponder = _AllPolls()
         self.header = node.header
         self.api_versions = node.api_versions
-        self.broke = node.broke
+        self.connection_lost = node.connection_lost
 
     async def serve(
         self, client: Client, header: RequestHeader, frame: memoryview, mute: Callable[[float], None]

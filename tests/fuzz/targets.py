@@ -198,7 +198,7 @@ def _dispatcher() -> ApiDispatcher:
         quotas,
         SendBudget(1 << 20),
     )
-    nobody: Any = SimpleNamespace(broke=None)
+    nobody: Any = SimpleNamespace(connection_lost=None)
     produce_api = KafkaProduce(handler, MetadataCache(), quotas)
     return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody)
 

@@ -149,7 +149,7 @@ class _FetchStream:
         """Request a slot in which `send` sends a response or ends the call."""
         if not self._asked:
             self._asked = True
-            self._fetch.stream_limiter.turns.call(self._turn.set)
+            self._fetch.stream_limiter.round_limiter.call(self._turn.set)
 
     async def send(self) -> None:
         """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a

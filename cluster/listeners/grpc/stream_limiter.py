@@ -31,7 +31,7 @@ class StreamLimiter:
     def __init__(self, memory: int | None) -> None:
         self.most = MOST if memory is None else min(MOST, memory // STREAM_BYTES)
         self.taken = 0
-        self.turns = RoundLimiter()
+        self.round_limiter = RoundLimiter()
 
     @asynccontextmanager
     async def slot(self, context: Context, call: str) -> AsyncIterator[None]:
@@ -43,7 +43,7 @@ class StreamLimiter:
             await abort(context, error)
         self.taken += 1
         try:
-            await self.turns.acquire()
+            await self.round_limiter.acquire()
             yield
         finally:
             self.taken -= 1

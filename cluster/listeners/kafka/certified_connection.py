@@ -33,5 +33,5 @@ class CertifiedConnection(SessionConnection):
         except CertificateError as error:
             self.end_session(str(error))
             return
-        self._authenticator.report_login(self.caller, CERTIFICATE)
+        self.authenticator.report_login(self.caller, CERTIFICATE)
         self._open_session(Login(client.principal, expires_ms=int(client.expires_s * 1000)))

@@ -7,10 +7,10 @@ pipelining producer does not wait for one fsync after the other. All other reque
 import asyncio
 import struct
 from collections import deque
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from time import perf_counter_ns
-from typing import Any, Protocol, cast
+from typing import Any, ClassVar, Final, Literal, Protocol, cast
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
@@ -60,7 +60,7 @@ class ListenerContext(Protocol):
     pace: FetchPace
     error_log: ProtocolErrorLog
     requests: RequestDurations
-    turns: RoundLimiter
+    round_limiter: RoundLimiter
 
     def now_s(self) -> float:
         """Return the event loop's time."""
@@ -82,11 +82,11 @@ class ListenerContext(Protocol):
 class OrderedResponseSlot:
     """Holds a response until all earlier ones on the connection are sent."""
 
-    __slots__ = ("_api_key", "_began_ns", "_connection", "pieces")
+    __slots__ = ("_began_ns", "_connection", "api_key", "pieces")
 
     def __init__(self, connection: "KafkaConnection", api_key: int) -> None:
         self._connection = connection
-        self._api_key = api_key
+        self.api_key = api_key
         self._began_ns = perf_counter_ns()
         self.pieces: Sequence[Buffer] | None = None
 
@@ -94,7 +94,7 @@ class OrderedResponseSlot:
         """Pass the response on; it is sent after all earlier ones."""
         assert self.pieces is None, "answered twice"
         self.pieces = pieces
-        self._connection.record_duration(self._api_key, perf_counter_ns() - self._began_ns)
+        self._connection.record_duration(self.api_key, perf_counter_ns() - self._began_ns)
         self._connection.answered()
 
     def mute(self, seconds: float) -> None:
@@ -103,48 +103,40 @@ class OrderedResponseSlot:
 
 
 class KafkaConnection(asyncio.BufferedProtocol):
-    """Handles one client's connection. An idle connection has no buffer and no queue."""
+    """Handles one client's connection. An idle connection has no buffer and no queue.
+
+    Subclasses extend its methods, but never touch its private fields.
+    """
 
     __slots__ = (
-        "_busy",
-        "_fetch_due_s",
-        "_frames",
-        "_held",
-        "_id",
-        "_listener",
-        "_muted",
-        "_paced",
-        "_paused",
-        "_processing",
-        "_queued",
-        "_received_ns",
-        "_sending",
-        "_slots",
-        "_starved",
-        "_transport",
-        "_waits",
-        "_write_paused",
-        "active_s",
-        "caller",
-        "quiet",
+        "_fetch_due_s", "_id", "_input", "_muted", "_output", "_paced", "_queued", "_read_paused", "_received_ns",
+        "_running", "_slots", "_transport", "_write_paused", "active_s", "caller", "frames", "idle_poll", "listener",
         "software",
     )  # fmt: skip
 
+    _is_barrier: ClassVar[Callable[[Any, memoryview], bool] | None] = None
+    """A subclass's method that says whether a request must wait for all earlier responses. None saves the call."""
+
     def __init__(self, listener: ListenerContext) -> None:
-        self._listener = listener
+        self.listener: Final = listener
+        self.frames: Final = FrameAssembler(listener.scratch, listener.max_request_bytes)
         self._id = new_connection_id()
-        self._frames = FrameAssembler(listener.scratch, listener.max_request_bytes)
         self._transport: asyncio.Transport | None = None
         self._queued: deque[memoryview] | None = None
         self._slots: deque[OrderedResponseSlot] | None = None
-        self._busy = 0
-        self._waits = self._paused = self._processing = self._write_paused = False
-        self._held = self._starved = self._paced = self._sending = False
+        self._running = 0
+        """The number of running requests that later ones must wait for."""
+        self._input: Literal["complete", "partial", "starved"] = "complete"
+        """partial: an incomplete request counts in the listener's budget. starved: it also waits for more memory."""
+        self._output: Literal["idle", "dispatching", "scheduled"] = "idle"
+        """Unless idle, a new response is left to the loop that dispatches requests, or to a scheduled call."""
+        self._read_paused = self._write_paused = False
+        """Copies of the transport's flow control."""
         self._muted: asyncio.TimerHandle | None = None
-        self.active_s = 0.0
-        self._fetch_due_s = 0.0
+        self._paced = False
+        self.active_s = self._fetch_due_s = 0.0
         self._received_ns = 0
-        self.quiet: IdlePoll | None = None
+        self.idle_poll: IdlePoll | None = None
         self.software = ""
         """The name and the version that the client has sent in ApiVersions."""
         self.caller = Caller(ANONYMOUS, "", "", listener.endpoint.name)
@@ -158,12 +150,22 @@ class KafkaConnection(asyncio.BufferedProtocol):
     @property
     def working(self) -> bool:
         """Whether a request is unanswered or the client is throttled."""
-        return self._busy > 0 or bool(self._slots) or self._muted is not None
+        return self._running > 0 or bool(self._slots) or self._muted is not None
 
     @property
     def gone(self) -> bool:
         """Whether the connection is closed."""
         return self._transport is None
+
+    @property
+    def is_closing(self) -> bool:
+        """Whether the connection is closed or about to be."""
+        return self._transport is None or self._transport.is_closing()
+
+    @property
+    def queued_requests(self) -> int:
+        """The number of received requests that have not begun."""
+        return len(self._queued or ())
 
     @property
     def session_expired(self) -> bool:
@@ -176,10 +178,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
         peer = transport.get_extra_info("peername")
         host = peer[0] if isinstance(peer, tuple) else "local"
         self.caller = self.caller._replace(principal=certified_principal(transport), host=host)
-        self.active_s = self._listener.now_s()
-        refusal = self._listener.admit(self)
+        self.active_s = self.listener.now_s()
+        refusal = self.listener.admit(self)
         if refusal is not None:
-            if self._listener.error_log.due(self.host, self.active_s) is not None:
+            if self.listener.error_log.due(self.host, self.active_s) is not None:
                 log.warning("connection refused", peer=self.host, reason=refusal)
             self.close_connection()
             return
@@ -191,28 +193,28 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._queued = None
         if self._muted is not None:
             self._muted.cancel()
-        self._listener.left(self)
+        self.listener.left(self)
 
     def get_buffer(self, _sizehint: int) -> memoryview:
         """Return the buffer for the next bytes."""
-        return self._frames.buffer()
+        return self.frames.buffer()
 
     def buffer_updated(self, nbytes: int) -> None:
         """Take the received bytes and begin complete requests."""
-        self.active_s = self._listener.now_s()
+        self.active_s = self.listener.now_s()
         try:
-            frames = self._frames.received(nbytes)
+            frames = self.frames.received(nbytes)
         except WireError as error:
             self.refuse(str(error))
             return
-        held_bytes = self._frames.held_bytes
-        if held_bytes or self._held:
-            self._held = bool(held_bytes)
-            self._starved = not self._listener.budget.update(self, held_bytes)
+        held_bytes = self.frames.held_bytes
+        if held_bytes or self._input != "complete":
+            may_read = self.listener.budget.update(self, held_bytes)
+            self._input = "complete" if not held_bytes else "partial" if may_read else "starved"
         if not frames:
             self._pause_or_resume_reading()
             return
-        if self.quiet is not None and len(frames) == 1 and self._repeat_idle_poll(frames[0]):
+        if self.idle_poll is not None and len(frames) == 1 and self._repeat_idle_poll(frames[0]):
             return
         if self._queued is None:
             self._queued = deque()
@@ -222,12 +224,12 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def resume_reading(self) -> None:
         """Continue to read: there is memory for this connection's requests again."""
-        self._starved = False
+        self._input = "partial"
         self._pause_or_resume_reading()
 
     def mute(self, seconds: float) -> None:
         """Throttle the client: responses are sent, but nothing is read (KIP-219)."""
-        until_s = self._listener.now_s() + seconds
+        until_s = self.listener.now_s() + seconds
         if self._muted is not None:
             if self._muted.when() >= until_s:
                 return
@@ -239,25 +241,21 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._muted = None
         self._process_requests()
 
-    def eof_received(self) -> bool:
-        """Close the connection when the client closes its side."""
-        return False
-
     def pause_writing(self) -> None:
         """Stop beginning requests: the client reads too slowly."""
         self._write_paused = True
         assert self._transport is not None
-        self._listener.unsent.update(self, self._transport.get_write_buffer_size())
+        self.listener.unsent.update(self, self._transport.get_write_buffer_size())
 
     def resume_writing(self) -> None:
         """Begin requests again: the client has caught up."""
         self._write_paused = False
-        self._listener.unsent.update(self, 0)
+        self.listener.unsent.update(self, 0)
         self._process_requests()
 
     def refuse(self, reason: str) -> None:
         """Log the error and close the connection: after an invalid request the rest of the stream cannot be trusted."""
-        kept_back = self._listener.error_log.due(self.host, self._listener.now_s())
+        kept_back = self.listener.error_log.due(self.host, self.listener.now_s())
         if kept_back is not None:
             log.warning(
                 "connection closed: bad request",
@@ -273,25 +271,44 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._transport is not None:
             self._transport.close()
 
+    def _abort(self) -> None:
+        if self._transport is not None:
+            self._transport.abort()
+
+    def _drop_queued_requests(self) -> None:
+        self._queued = None
+
+    def _begin_own_request(self, api_key: int) -> OrderedResponseSlot:
+        """Begin a request that a subclass answers itself. Later ones wait for `_end_own_request`."""
+        self._running += 1
+        return self._slot(api_key)
+
+    def _end_own_request(self, slot: OrderedResponseSlot, pieces: Sequence[Buffer], *, close: bool) -> None:
+        self._running -= 1
+        slot.answer(pieces)
+        if close and not self._running:
+            self._send_responses()
+            self.close_connection()
+
     def record_duration(self, api_key: int, duration_ns: int) -> None:
         """Record the duration of a request."""
-        self._listener.requests.took(NAMES[api_key], duration_ns)
+        self.listener.requests.took(NAMES[api_key], duration_ns)
 
     def answered(self) -> None:
         """Send available responses. Those that become available together are sent with one system call, because the
         call takes longer than creating a response.
         """
-        if self._processing or self._sending:
+        if self._output != "idle":
             return
         if self._slots is not None and len(self._slots) > 1:
-            self._sending = True
+            self._output = "scheduled"
             asyncio.get_running_loop().call_soon(self._send_together)
         else:
             self._send_responses()
             self._process_requests()
 
     def _send_together(self) -> None:
-        self._sending = False
+        self._output = "idle"
         self._send_responses()
         self._process_requests()
 
@@ -316,13 +333,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def _process_requests(self) -> None:
         """Begin as many requests as allowed, and pause reading if some are left."""
-        self._processing = True
+        before, self._output = self._output, "dispatching"
         try:
             while self._queued and self._may_dispatch():
                 self._dispatch_queued()
                 self._send_responses()
         finally:
-            self._processing = False
+            self._output = before
         self._pause_or_resume_reading()
         if not self._queued:
             self._queued = None
@@ -338,33 +355,32 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 queued.clear()
 
     def _may_dispatch(self) -> bool:
-        in_flight = len(self._slots) if self._slots else 0
-        return (
-            (not self._busy or self._overtakes())
-            and not self._write_paused
-            and self._muted is None
-            and in_flight < MAX_IN_FLIGHT
-        )
+        if self._slots and (
+            len(self._slots) >= MAX_IN_FLIGHT
+            or (self._is_barrier and self._queued and self._is_barrier(self._queued[0]))
+        ):
+            return False
+        return (not self._running or self._overtakes()) and not self._write_paused and self._muted is None
 
     def _overtakes(self) -> bool:
         """Whether the next request ends the wait of the current one. A member that leaves while it joins would
         otherwise stay in the group until all other members have joined, and they would then wait for it.
         """
-        queued = self._queued
-        return self._waits and queued is not None and len(queued) > 0 and queued[0][:2] == LEAVE_GROUP
+        slots, queued = self._slots, self._queued
+        return bool(slots and slots[-1].api_key in WAITING and queued and queued[0][:2] == LEAVE_GROUP)
 
     def _pause_or_resume_reading(self) -> None:
-        behind = bool(self._queued) or self._starved or self._muted is not None
-        if behind == self._paused or self._transport is None or self._transport.is_closing():
+        behind = bool(self._queued) or self._input == "starved" or self._muted is not None
+        if behind == self._read_paused or self._transport is None or self._transport.is_closing():
             return
-        self._paused = behind
+        self._read_paused = behind
         if behind:
             self._transport.pause_reading()
         else:
             self._transport.resume_reading()
 
     def _dispatch_request(self, frame: memoryview) -> None:
-        listener = self._listener
+        listener = self.listener
         header = listener.dispatcher.header(frame)
         if len(frame) > OTHERS_MAX_BYTES and header.api_key != ApiKey.PRODUCE:
             raise WireError(
@@ -377,12 +393,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 client, header, frame, self._slot(header.api_key), self.close_connection
             )
             if rest is not None:
-                self._busy += 1
-                self._waits = False
+                self._running += 1
                 listener.spawn(self._finish_slow_produce(rest))
         else:
-            self._busy += 1
-            self._waits = header.api_key in WAITING
+            self._running += 1
             listener.spawn(self._serve(client, header, frame, self._slot(header.api_key)))
 
     def _client(self, header: RequestHeader) -> Client:
@@ -394,22 +408,21 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""
         if self._slots or self._queued or not self._may_dispatch():
             return False
-        if self._paced and self._fetch_due_s > self._listener.now_s():
+        if self._paced and self._fetch_due_s > self.listener.now_s():
             return False
-        assert self.quiet is not None
-        if self._listener.dispatcher.quiet.wait_for_records(self.quiet, frame, self) is None:
+        assert self.idle_poll is not None
+        if self.listener.dispatcher.idle_polls.wait_for_records(self.idle_poll, frame, self) is None:
             return False
-        self._busy += 1
-        self._waits = False
+        self._running += 1
         return True
 
     def idle_poll_ended(self, wait: IdlePollWait, answer: bytes | None) -> None:
         """Send the answer after the wait, or process the poll as a normal Fetch if there is none."""
         if answer is None:
             slot = self._slot(ApiKey.FETCH)
-            self._listener.turns.call(partial(self._fetch_after_idle_poll, wait.frame, slot))
+            self.listener.round_limiter.call(partial(self._fetch_after_idle_poll, wait.frame, slot))
             return
-        self._busy -= 1
+        self._running -= 1
         self.record_duration(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
         if self._transport is not None and not self._transport.is_closing():
             self._transport.write(answer)
@@ -417,8 +430,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._process_requests()
 
     def _fetch_after_idle_poll(self, frame: memoryview, slot: OrderedResponseSlot) -> None:
-        header = self._listener.dispatcher.header(frame)
-        self._listener.spawn(self._serve(self._client(header), header, frame, slot))
+        header = self.listener.dispatcher.header(frame)
+        self.listener.spawn(self._serve(self._client(header), header, frame, slot))
 
     async def _finish_slow_produce(self, rest: Coroutine[Any, Any, None]) -> None:
         """Finish a slow Produce. Later requests wait, so that nothing is appended before it."""
@@ -427,7 +440,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except Exception:
             log.exception("request failed", api=ApiKey.PRODUCE)
             self.close_connection()
-        self._busy -= 1
+        self._running -= 1
         self._process_requests()
 
     def _slot(self, api_key: int) -> OrderedResponseSlot:
@@ -443,24 +456,24 @@ class KafkaConnection(asyncio.BufferedProtocol):
             if header.api_key == ApiKey.FETCH and self._paced:
                 pieces = await self._paced_fetch(client, header, frame, slot)
             elif header.api_key == ApiKey.API_VERSIONS:
-                pieces, software = self._listener.dispatcher.api_versions(header, frame)
+                pieces, software = self.listener.dispatcher.api_versions(header, frame)
                 self._paced = is_librdkafka(software)
                 self.software = f"{software.name[:SOFTWARE_MAX]} {software.version[:SOFTWARE_MAX]}".strip()
             else:
-                pieces = await self._listener.dispatcher.serve(client, header, frame, slot.mute)
+                pieces = await self.listener.dispatcher.serve(client, header, frame, slot.mute)
         except WireError as error:
             self.refuse(str(error))
         except Exception:
             # A bug must only cost this client its connection.
             log.exception("request failed", api=header.api_key, version=header.api_version)
             self.close_connection()
-        self._busy -= 1
+        self._running -= 1
         slot.answer(pieces)
 
     async def _paced_fetch(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot
     ) -> Sequence[Buffer]:
-        listener = self._listener
+        listener = self.listener
         wait_s = self._fetch_due_s - listener.now_s()
         if wait_s > 0:
             await asyncio.sleep(wait_s)

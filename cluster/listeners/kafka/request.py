@@ -22,9 +22,9 @@ MAX_BYTES_PER_STEP = 64 << 10
 
 
 class Connection(Protocol):
-    """A client's connection. quiet: its last poll, if that found no records."""
+    """A client's connection. idle_poll: its last poll, if that found no records."""
 
-    quiet: IdlePoll | None
+    idle_poll: IdlePoll | None
 
     @property
     def gone(self) -> bool:

@@ -36,7 +36,7 @@ class RequestResponder(Protocol):
         ...
 
     @property
-    def quiet(self) -> IdlePollResponder:
+    def idle_polls(self) -> IdlePollResponder:
         """The handler of polls whose last result was empty."""
         ...
 
@@ -54,6 +54,6 @@ class RequestResponder(Protocol):
         """Return the response to ApiVersions, and the client's software name and version. Raises WireError."""
         ...
 
-    def broke(self, connection: Connection) -> None:
+    def connection_lost(self, connection: Connection) -> None:
         """Handle a closed connection."""
         ...

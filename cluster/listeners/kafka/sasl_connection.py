@@ -68,7 +68,7 @@ class SaslConnection(SessionConnection):
         self._exchange: SaslExchange | None = None
         self._token_error: InvalidTokenError | None = None
         self._deadline: asyncio.TimerHandle | None = None
-        self._frames.limit_frames(authenticator.settings.max_frame_bytes, FRAME_SETTING)
+        self.frames.limit_frames(authenticator.settings.max_frame_bytes, FRAME_SETTING)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Register the connection, and limit the time for its login."""
@@ -91,7 +91,7 @@ class SaslConnection(SessionConnection):
     def abort_login(self, reason: str) -> None:
         """Close a connection whose login is not complete."""
         if self._state.phase is not SaslPhase.ENDED:
-            self._authenticator.report_failure(self.caller, self._state.mechanism, LoginFailedError(reason))
+            self.authenticator.report_failure(self.caller, self._state.mechanism, LoginFailedError(reason))
         self._abort()
 
     def refuse(self, reason: str) -> None:
@@ -99,10 +99,11 @@ class SaslConnection(SessionConnection):
         if self._state.principal:
             self._state.phase = SaslPhase.ENDED
             super().refuse(reason)
-        elif self._state.phase is not SaslPhase.ENDED:
+            return
+        self._drop_queued_requests()
+        if self._state.phase is not SaslPhase.ENDED:
             self._state.phase = SaslPhase.ENDED
-            self._queued = None
-            self.mute(self._authenticator.settings.login_timeout_ms / 1000)
+            self.mute(self.authenticator.settings.login_timeout_ms / 1000)
             self._begin_step(self._fail(IllegalSaslStateError(reason)), ApiKey.SASL_HANDSHAKE)
 
     def _abort(self) -> None:
@@ -116,7 +117,7 @@ class SaslConnection(SessionConnection):
 
     def _set_deadline(self) -> None:
         if self._deadline is None:
-            timeout_s = self._authenticator.settings.login_timeout_ms / 1000
+            timeout_s = self.authenticator.settings.login_timeout_ms / 1000
             reason = f"the login was not complete after {timeout_s:g} s"
             self._deadline = asyncio.get_running_loop().call_later(timeout_s, self.abort_login, reason)
 
@@ -127,8 +128,7 @@ class SaslConnection(SessionConnection):
         self._deadline = self._exchange = None
 
     def _process_requests(self) -> None:
-        if not self._state.principal and self._queued and len(self._queued) > QUEUED_BEFORE_LOGIN_MAX:
-            self._queued = None
+        if not self._state.principal and self.queued_requests > QUEUED_BEFORE_LOGIN_MAX:
             self.refuse("too many requests before the login")
         super()._process_requests()
 
@@ -139,14 +139,14 @@ class SaslConnection(SessionConnection):
         elif phase is SaslPhase.RAW_MESSAGES:
             self._begin_step(self._raw_message(bytes(frame)), ApiKey.SASL_AUTHENTICATE)
         elif phase is not SaslPhase.ENDED:
-            header = self._listener.dispatcher.header(frame)
+            header = self.listener.dispatcher.header(frame)
             self._client(header)
             # A repeated poll would not pass through this method.
-            self.quiet = None
+            self.idle_poll = None
             self._dispatch_login_request(header, frame)
 
     def _dispatch_login_request(self, header: RequestHeader, frame: memoryview) -> None:
-        if len(frame) > self._authenticator.settings.max_frame_bytes:
+        if len(frame) > self.authenticator.settings.max_frame_bytes:
             self._begin_step(self._refuse_long_request(header), ApiKey.SASL_AUTHENTICATE)
         elif header.api_key == ApiKey.SASL_HANDSHAKE:
             self._begin_step(self._handshake(header, frame), header.api_key)
@@ -159,9 +159,7 @@ class SaslConnection(SessionConnection):
             self._begin_step(self._fail(IllegalSaslStateError(reason)), ApiKey.SASL_HANDSHAKE)
 
     def _begin_step(self, step: Coroutine[Any, Any, Sequence[Buffer]], api_key: int) -> None:
-        self._busy += 1
-        self._waits = False
-        self._listener.spawn(self._finish_step(step, self._slot(api_key)))
+        self.listener.spawn(self._finish_step(step, self._begin_own_request(api_key)))
 
     async def _finish_step(self, step: Coroutine[Any, Any, Sequence[Buffer]], slot: OrderedResponseSlot) -> None:
         pieces: Sequence[Buffer] = ()
@@ -175,16 +173,12 @@ class SaslConnection(SessionConnection):
         except Exception:
             log.exception("login failed because of a bug")
             self._abort()
-        self._busy -= 1
-        slot.answer(pieces)
-        if self._state.phase is SaslPhase.ENDED and not self._busy:
-            self._send_responses()
-            self.close_connection()
+        self._end_own_request(slot, pieces, close=self._state.phase is SaslPhase.ENDED)
 
     async def _fail(self, error: LoginFailedError) -> Sequence[Buffer]:
         """Count, report and delay a failure that has no response."""
         try:
-            async with self._authenticator.login_attempt(self.caller, self._state.mechanism):
+            async with self.authenticator.login_attempt(self.caller, self._state.mechanism):
                 raise error
         except LoginFailedError:
             self._state.phase = SaslPhase.ENDED
@@ -192,7 +186,7 @@ class SaslConnection(SessionConnection):
 
     async def _refuse_long_request(self, header: RequestHeader) -> Sequence[Buffer]:
         error = LoginFailedError(
-            f"Authentication failed: the request has more than {self._authenticator.settings.max_frame_bytes} bytes: "
+            f"Authentication failed: the request has more than {self.authenticator.settings.max_frame_bytes} bytes: "
             f"use a shorter token, or raise {FRAME_SETTING}"
         )
         await self._fail(error)
@@ -204,17 +198,17 @@ class SaslConnection(SessionConnection):
         request = await read(SaslHandshakeRequest, header, frame)
         code = 0
         try:
-            self._state.begin_login(request.mechanism, header.api_version, self._listener.now_s())
+            self._state.begin_login(request.mechanism, header.api_version, self.listener.now_s())
         except LoginFailedError as error:
             code = error.code
             await self._fail(error)
         else:
-            self._exchange = self._authenticator.new_exchange(request.mechanism)
+            self._exchange = self.authenticator.new_exchange(request.mechanism)
             self._set_deadline()
             if self._state.phase is SaslPhase.AUTHENTICATE and not self._state.principal:
-                max_bytes = self._authenticator.settings.max_frame_bytes
-                self._frames.limit_frames(max_bytes, FRAME_SETTING, truncate_up_to=OVERSIZED_MESSAGE_MAX_BYTES)
-        response = SaslHandshakeResponse(error_code=code, mechanisms=self._authenticator.settings.mechanisms)
+                max_bytes = self.authenticator.settings.max_frame_bytes
+                self.frames.limit_frames(max_bytes, FRAME_SETTING, truncate_up_to=OVERSIZED_MESSAGE_MAX_BYTES)
+        response = SaslHandshakeResponse(error_code=code, mechanisms=self.authenticator.settings.mechanisms)
         return [answer_bytes(response, header)]
 
     async def _authenticate(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
@@ -240,7 +234,7 @@ class SaslConnection(SessionConnection):
         """Return the reply to a SASL message, and the lifetime of the session. Raises LoginFailedError."""
         if self._token_error is not None:
             raise self._token_error
-        state, authenticator = self._state, self._authenticator
+        state, authenticator = self._state, self.authenticator
         try:
             async with authenticator.login_attempt(self.caller, state.mechanism):
                 step = await self._next_step(message)
@@ -252,7 +246,7 @@ class SaslConnection(SessionConnection):
             return step.reply, 0
         self.caller = self.caller._replace(principal=step.login.principal)
         self._end_login()
-        self._frames.limit_frames(self._listener.max_request_bytes)
+        self.frames.limit_frames(self.listener.max_request_bytes)
         authenticator.report_login(self.caller, state.mechanism)
         return step.reply, self._open_session(step.login, authenticator.settings.session_ms)
 

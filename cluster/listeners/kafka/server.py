@@ -79,7 +79,7 @@ class KafkaServer:
         self.unsent = SendBudget(limits.max_unsent_bytes)
         self.pace = FetchPace(limits.fetch_byte_rate)
         self.error_log = ProtocolErrorLog()
-        self.turns = RoundLimiter()
+        self.round_limiter = RoundLimiter()
         self._closed = asyncio.Event()
         self.opened = asyncio.Event()
         """Set when the listener accepts connections."""
@@ -154,7 +154,7 @@ class KafkaServer:
         if self._connections.pop(connection, self) is self:
             return
         if not self._closed.is_set():
-            self.dispatcher.broke(connection)
+            self.dispatcher.connection_lost(connection)
         left = self._by_host[connection.host] = self._by_host[connection.host] - 1
         if not left:
             del self._by_host[connection.host]

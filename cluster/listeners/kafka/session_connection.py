@@ -1,6 +1,7 @@
 """A Kafka connection that a login or a client certificate admits for a limited time."""
 
 import asyncio
+from typing import Final
 
 from ottla.cluster.listeners.kafka.connection import KafkaConnection, ListenerContext
 from ottla.cluster.security.authentication.authenticator import Authenticator
@@ -20,11 +21,11 @@ class SessionConnection(KafkaConnection):
     again. Then the next request closes the connection, unless it begins a new login (KIP-368).
     """
 
-    __slots__ = ("_authenticator", "_idle_check")
+    __slots__ = ("_idle_check", "authenticator")
 
     def __init__(self, listener: ListenerContext, authenticator: Authenticator) -> None:
         super().__init__(listener)
-        self._authenticator = authenticator
+        self.authenticator: Final = authenticator
         self._idle_check: asyncio.TimerHandle | None = None
         """Set from the expiry until the next login."""
 
@@ -35,7 +36,7 @@ class SessionConnection(KafkaConnection):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Forget the session."""
-        self._authenticator.sessions.forget_session(self)
+        self.authenticator.sessions.forget_session(self)
         if self._idle_check is not None:
             self._idle_check.cancel()
         super().connection_lost(exc)
@@ -46,18 +47,14 @@ class SessionConnection(KafkaConnection):
 
     def end_session(self, reason: str) -> None:
         """Close the connection at once: not even a waiting Fetch may be answered."""
-        self._authenticator.report_ended_session(self.caller, reason)
+        self.authenticator.report_ended_session(self.caller, reason)
         self._abort()
-
-    def _abort(self) -> None:
-        if self._transport is not None:
-            self._transport.abort()
 
     def _open_session(self, login: Login, longest_ms: int = 0) -> int:
         if self._idle_check is not None:
             self._idle_check.cancel()
             self._idle_check = None
-        return self._authenticator.sessions.open_session(self, login, longest_ms)
+        return self.authenticator.sessions.open_session(self, login, longest_ms)
 
     def _is_idle(self) -> bool:
         return not self.working
@@ -70,15 +67,13 @@ class SessionConnection(KafkaConnection):
             self._idle_check = asyncio.get_running_loop().call_later(IDLE_AFTER_EXPIRY_S, self._close_if_idle, is_idle)
 
     def _close_expired(self) -> None:
-        if self._transport is not None and not self._transport.is_closing():
-            self._authenticator.report_ended_session(self.caller, EXPIRED)
+        if not self.is_closing:
+            self.authenticator.report_ended_session(self.caller, EXPIRED)
             self.close_connection()
 
-    def _may_dispatch(self) -> bool:
+    def _is_barrier(self, frame: memoryview) -> bool:
         """A request that may close the connection waits for the responses to all earlier ones."""
-        if self._slots and self._queued and (self.session_expired or self._queued[0][:2] in SASL_KEYS):
-            return False
-        return super()._may_dispatch()
+        return self.session_expired or frame[:2] in SASL_KEYS
 
     def _dispatch_request(self, frame: memoryview) -> None:
         if self.session_expired:

@@ -27,9 +27,9 @@ def test_a_reconnected_member_is_unaffected_when_its_old_connection_breaks() -> 
     connections.record_request("old", "g", "m")
     connections.record_request("old", "g", "n")
     connections.record_request("new", "g", "m")
-    assert connections.broke("old") == [Disconnection("g", "n", None)]
-    assert connections.broke("new") == [Disconnection("g", "m", None)]
-    assert connections.broke("new") == []
+    assert connections.connection_lost("old") == [Disconnection("g", "n", None)]
+    assert connections.connection_lost("new") == [Disconnection("g", "m", None)]
+    assert connections.connection_lost("new") == []
 
 
 def test_a_member_that_left_is_not_reported_as_disconnected() -> None:
@@ -37,7 +37,7 @@ def test_a_member_that_left_is_not_reported_as_disconnected() -> None:
     connections.record_request("a", "g", "m")
     connections.left("g", "m")
     connections.left("g", "nobody")
-    assert connections.broke("a") == []
+    assert connections.connection_lost("a") == []
 
 
 def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
@@ -49,7 +49,7 @@ def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
     connections.record_request("a", "g", "m")
     connections.record_request("a", "g", "m", 90_000)
     connections.record_request("a", "g", "m", 93_000)
-    assert connections.broke("a") == [Disconnection("g", "m", 3000), Disconnection("g", "n", None)]
+    assert connections.connection_lost("a") == [Disconnection("g", "m", 3000), Disconnection("g", "n", None)]
 
 
 def test_the_state_per_connection_is_bounded() -> None:
@@ -58,8 +58,8 @@ def test_the_state_per_connection_is_bounded() -> None:
         connections.record_request("a", "g", str(number))
     connections.record_request("b", "g", "x" * ID_BYTES_MAX)
     connections.record_request("b", "g", "")
-    assert len(connections.broke("a")) == MEMBERS_MAX
-    assert connections.broke("b") == []
+    assert len(connections.connection_lost("a")) == MEMBERS_MAX
+    assert connections.connection_lost("b") == []
 
 
 @pytest.mark.parametrize(

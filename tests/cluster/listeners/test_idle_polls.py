@@ -78,8 +78,8 @@ class Looks:
     def wait_long(self) -> None:
         """Make the polls on the fast path wait for LONG_S, from the next one on."""
         (connection,) = self._listener._connections
-        assert connection.quiet is not None
-        connection.quiet.wait_s = LONG_S
+        assert connection.idle_poll is not None
+        connection.idle_poll.wait_s = LONG_S
 
 
 def run(
@@ -270,8 +270,8 @@ def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
             for each in many:
                 await each.poll(1)
             for connection in listener._connections:
-                assert connection.quiet is not None
-                connection.quiet.wait_s = LONG_S
+                assert connection.idle_poll is not None
+                connection.idle_poll.wait_s = LONG_S
             for each in many:
                 each.call(1)
             while len(partition.on_commit) < len(many):  # noqa: ASYNC110 - nothing tells it

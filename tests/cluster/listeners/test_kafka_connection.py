@@ -80,7 +80,7 @@ async def with_listener(
     limits_of_clients: Mapping[QuotaEntity, Mapping[str, float]] | None = None,
     quota_clock: Clock | None = None,
     others: Iterable[tuple[int, KafkaApi]] = (),
-    broke: Callable[[Connection], None] = lambda _: None,
+    connection_lost: Callable[[Connection], None] = lambda _: None,
     lookup: Callable[[str, int], Partition] = nothing_here,
 ) -> None:
     async def at_once(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
@@ -103,7 +103,7 @@ async def with_listener(
         fetch,
         dict([api(HeartbeatRequest, answer or at_once), *others]),
         metadata,
-        SimpleNamespace(broke=broke),  # type: ignore[arg-type]
+        SimpleNamespace(connection_lost=connection_lost),  # type: ignore[arg-type]
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.run_listener(dispatcher))
@@ -272,7 +272,7 @@ def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
         told: list[Connection] = []
         broken = asyncio.Event()
 
-        def broke(connection: Connection) -> None:
+        def connection_lost(connection: Connection) -> None:
             assert connection.gone
             told.append(connection)
             broken.set()
@@ -289,7 +289,7 @@ def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
                 assert await stays.read() == b""
             assert len(told) == 1
 
-        await with_listener(use, broke=broke)
+        await with_listener(use, connection_lost=connection_lost)
 
     asyncio.run(run())
 

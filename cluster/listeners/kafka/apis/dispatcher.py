@@ -53,11 +53,11 @@ class ApiDispatcher:
         metadata: Metadata,
         groups: KafkaGroups,
     ) -> None:
-        self.broke = groups.broke
+        self.connection_lost = groups.connection_lost
         self._metadata = metadata
         self.produce = produce
         self._fetch = fetch
-        self.quiet = fetch.quiet
+        self.idle_polls = fetch.idle_polls
         self._quotas = fetch.quotas
         self._apis = apis
         self._flexible = {key: entry.request.FLEXIBLE for key, entry in apis.items()}

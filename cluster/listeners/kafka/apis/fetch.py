@@ -65,7 +65,7 @@ class KafkaFetch:
         self._handler = handler
         self._sessions = sessions
         self._metadata = metadata
-        self.quiet = IdlePolls(handler, sessions, quotas)
+        self.idle_polls = IdlePolls(handler, sessions, quotas)
 
     async def answer(
         self, client: Client, request: FetchRequest, mute: Callable[[float], None], asked: PollRequest | None = None
@@ -75,7 +75,7 @@ class KafkaFetch:
         """
         version = client.api_version
         if client.connection is not None:
-            client.connection.quiet = None
+            client.connection.idle_poll = None
         try:
             session, partitions = await self._partitions(request, client.caller.principal)
         except OttlaError as error:
@@ -111,7 +111,7 @@ class KafkaFetch:
         pieces = encoded() if len(results) <= MAX_PARTITIONS_PER_STEP else await run_in_cpu_thread(encoded)
         answered_all = session is None and len(read) == len(partitions)
         if asked is not None and client.connection is not None and (answered_all or not results):
-            client.connection.quiet = self.quiet.remember(client.caller, asked, request, session, read, pieces)
+            client.connection.idle_poll = self.idle_polls.remember(client.caller, asked, request, session, read, pieces)
         if len(results) > MAX_PARTITIONS_PER_STEP:
             lists: list[list[Any]] = [list(partitions), list(results), list(read)]
             del partitions, results, read

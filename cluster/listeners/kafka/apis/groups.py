@@ -28,9 +28,9 @@ class KafkaGroups:
         self._now_ms = clock.now_ms
         self._connections = MemberConnections()
 
-    def broke(self, connection: Connection) -> None:
+    def connection_lost(self, connection: Connection) -> None:
         """Report the members of a closed connection as disconnected."""
-        for who in self._connections.broke(connection):
+        for who in self._connections.connection_lost(connection):
             self._groups.absent(who)
 
     def _track_connection(self, client: Client, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
@@ -38,7 +38,7 @@ class KafkaGroups:
             self._connections.record_request(client.connection, group_id, member_id, beat_ms)
             if client.connection.gone:
                 # The connection closed while the request was being processed.
-                self.broke(client.connection)
+                self.connection_lost(client.connection)
 
     async def join(self, client: Client, request: JoinGroupRequest) -> JoinGroupResponse:
         """Answer JoinGroup."""

@@ -105,8 +105,8 @@ def test_a_fetch_gets_no_records_that_are_appended_after_the_expiry(fetch: str) 
             await wire.log_in()
             await consumer.poll(1)
             (connection,) = listener._connections
-            assert connection.quiet is not None
-            connection.quiet.wait_s = LONG_S
+            assert connection.idle_poll is not None
+            connection.idle_poll.wait_s = LONG_S
             if fetch == "after the expiry":
                 expire(listener)
                 consumer.call(1)

@@ -62,7 +62,7 @@ async def kafka(security: ListenerSecurity) -> AsyncIterator[KafkaListener]:
         return [frame[:3], frame[3:]]
 
     dispatcher: Any = SimpleNamespace(
-        header=lambda _: RequestHeader(12, 3, 1, "", 0), serve=serve, broke=lambda _: None
+        header=lambda _: RequestHeader(12, 3, 1, "", 0), serve=serve, connection_lost=lambda _: None
     )
     listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), security=security)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
