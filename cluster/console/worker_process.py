@@ -15,11 +15,13 @@ import sys
 from collections import Counter
 from collections.abc import AsyncGenerator
 from contextlib import aclosing, closing, suppress
+from signal import SIGKILL
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qs
 
 import msgspec
 
+from ottla.child_process import ChildProcess, RestartBackoff
 from ottla.cluster.console.routes import ApiRequest, Download, client_of
 from ottla.cluster.console.worker_protocol import (
     NodeCertificate,
@@ -55,8 +57,7 @@ IDLE_S = 60.0
 FIRST_REPLY_S = 120.0
 RESTART_PAUSES_S = (0, 1, 2, 4, 8, 15, 30)
 """The pauses after the first failure of a worker and after further ones. A start takes about a second of CPU time."""
-FAILURES_KEPT_S = 120.0
-"""After this time without a failure, the pauses begin again with the first."""
+BACKOFF_RESET_S = 120.0
 MEMORY_BYTES_MIN = 256 << 20
 """The limit also counts the stacks of gRPC's threads, of which they use little."""
 MEMORY_BYTES_MAX = 1 << 30
@@ -112,7 +113,7 @@ class ConsoleWorker:
         slot.begin_request(client_of(request.caller))
         try:
             message = msgspec.json.encode(WorkerRequest(request, self._peer_access()))
-            reader, writer = await (await slot.running_process()).open_connection()
+            reader, writer = await slot.open_connection()
             with closing(writer):
                 async with asyncio.timeout(FIRST_REPLY_S):
                     await WorkerFrame(WorkerFrameKind.REQUEST, message).write_frame(writer)
@@ -157,34 +158,15 @@ class ConsoleWorker:
         return PeerAccess(own, image.cluster_id, peers, certificate)
 
 
-class _RestartBackoff:
-    """Keeps a worker that fails again and again from using up the node's processor."""
-
-    def __init__(self) -> None:
-        self.failures = 0
-        self._failed_s = 0.0
-
-    def note_failure(self) -> None:
-        now_s = asyncio.get_running_loop().time()
-        self.failures = self.failures + 1 if now_s - self._failed_s < FAILURES_KEPT_S else 1
-        self._failed_s = now_s
-
-    @property
-    def pause_left_s(self) -> float:
-        if not self.failures:
-            return 0
-        return max(self._failed_s + RESTART_PAUSES_S[: self.failures][-1] - asyncio.get_running_loop().time(), 0)
-
-
 class _WorkerSlot:
     """Has a process while there are requests, and for IDLE_S after the last one."""
 
     def __init__(self, node_id: int, settings: WorkerSettings) -> None:
         self._node_id = node_id
         self._settings = settings
-        self._process: _WorkerChild | None = None
+        self._process: ChildProcess | None = None
         self._starting = asyncio.Lock()
-        self._backoff = _RestartBackoff()
+        self._backoff = RestartBackoff(RESTART_PAUSES_S, BACKOFF_RESET_S)
         self._requests = Counter[str]()
         self._idle_timer: asyncio.TimerHandle | None = None
         self._is_closed = False
@@ -206,28 +188,47 @@ class _WorkerSlot:
     def end_request(self, client: str) -> None:
         self._requests -= Counter([client])
         if not self._requests and self._process is not None and not self._is_closed:
-            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.kill_child)
+            self._idle_timer = asyncio.get_running_loop().call_later(IDLE_S, self._process.send_signal, SIGKILL)
 
-    async def running_process(self) -> "_WorkerChild":
+    async def open_connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        control = (await self.running_process()).connection
+        ours, theirs = socket.socketpair()
+        try:
+            with theirs:
+                socket.send_fds(control, [b"."], [theirs.fileno()])
+        except OSError:
+            ours.close()
+            raise
+        return await asyncio.open_unix_connection(sock=ours)
+
+    async def running_process(self) -> ChildProcess:
         async with self._starting:
             if self._is_closed:
                 raise WorkerUnavailableError(f"node {self._node_id} is stopping: use another one")
-            if self._process is None or not self._process.is_usable:
-                if pause_s := math.ceil(self._backoff.pause_left_s):
-                    raise WorkerUnavailableError(
-                        f"the console worker of node {self._node_id} has failed {self._backoff.failures} times: try "
-                        f"again in {pause_s} s, or use another node; the node's log may say more"
-                    )
-                await run_uncancelled(self._start_process())
-            assert self._process is not None
-            return self._process
+            if self._process is not None and not self._process.was_stopped:
+                return self._process
+            if (pause_s := math.ceil(self._backoff.restart_at_s - asyncio.get_running_loop().time())) > 0:
+                raise WorkerUnavailableError(
+                    f"the console worker of node {self._node_id} has failed {self._backoff.failures} times: try "
+                    f"again in {pause_s} s, or use another node; the node's log may say more"
+                )
+            return await run_uncancelled(self._start_process())
 
-    async def _start_process(self) -> None:
+    async def _start_process(self) -> ChildProcess:
         try:
-            self._process = _WorkerChild(*await asyncio.to_thread(_spawn, self._settings), self._backoff)
+            process = self._process = await asyncio.to_thread(_spawn, self._settings)
         except OSError:
-            self._backoff.note_failure()
+            self._backoff.note_failure(asyncio.get_running_loop().time())
             raise
+        process.exit_code().add_done_callback(lambda code: self._process_ended(process, code.result()))
+        return process
+
+    def _process_ended(self, process: ChildProcess, code: int) -> None:
+        process.connection.close()
+        if not process.was_stopped:
+            self._process = None
+            self._backoff.note_failure(asyncio.get_running_loop().time())
+            log.warning("the console worker has ended; a later request starts a new one", status=code)
 
     async def close_slot(self) -> None:
         self._is_closed = True
@@ -235,51 +236,7 @@ class _WorkerSlot:
             if self._idle_timer is not None:
                 self._idle_timer.cancel()
             if self._process is not None:
-                await self._process.kill_and_wait()
-
-
-class _WorkerChild:
-    """One process. Each side notices the end of the other when the control socket closes."""
-
-    def __init__(self, process: subprocess.Popen[bytes], control: socket.socket, backoff: _RestartBackoff) -> None:
-        self._backoff = backoff
-        self._process = process
-        self._control = control
-        self._ended = asyncio.Event()
-        self.is_usable = True
-        control.setblocking(False)
-        asyncio.get_running_loop().add_reader(control, self._reap)
-
-    async def open_connection(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        ours, theirs = socket.socketpair()
-        try:
-            with theirs:
-                socket.send_fds(self._control, [b"."], [theirs.fileno()])
-        except OSError:
-            ours.close()
-            raise
-        return await asyncio.open_unix_connection(sock=ours)
-
-    def kill_child(self) -> None:
-        if self.is_usable:
-            self.is_usable = False
-            self._process.kill()
-
-    async def kill_and_wait(self) -> None:
-        self.kill_child()
-        await self._ended.wait()
-
-    def _reap(self) -> None:
-        """The kernel closes the socket after it has freed the memory of the process, so the wait is short."""
-        asyncio.get_running_loop().remove_reader(self._control)
-        self._control.close()
-        was_expected = not self.is_usable
-        self.kill_child()
-        status = self._process.wait()
-        if not was_expected:
-            self._backoff.note_failure()
-            log.warning("the console worker has ended; a later request starts a new one", status=status)
-        self._ended.set()
+                await self._process.stop(SIGKILL)
 
 
 def _settings_of(config: NodeConfig) -> WorkerSettings:
@@ -293,27 +250,13 @@ def _settings_of(config: NodeConfig) -> WorkerSettings:
     )
 
 
-def _spawn(settings: WorkerSettings) -> tuple[subprocess.Popen[bytes], socket.socket]:
+def _spawn(settings: WorkerSettings) -> ChildProcess:
     """Start a worker that inherits only its control socket and standard error. Raises OSError."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("OTTLA_")}
     environment |= {"PYTHONPATH": os.pathsep.join(sys.path), "MALLOC_ARENA_MAX": "2"}
-    ours, theirs = socket.socketpair()
-    with theirs:
-        command = [sys.executable, "-P", "-m", "ottla.console", str(theirs.fileno())]
-        try:
-            process = subprocess.Popen(
-                command,
-                stdin=subprocess.PIPE,
-                stdout=subprocess.DEVNULL,
-                env=environment,
-                pass_fds=[theirs.fileno()],
-                process_group=0,
-            )
-        except OSError:
-            ours.close()
-            raise
-    assert process.stdin is not None
-    # If the worker has already ended, its control socket reports that.
-    with suppress(BrokenPipeError), process.stdin:
-        process.stdin.write(msgspec.json.encode(settings))
-    return process, ours
+    process = ChildProcess.spawn("-P", "-m", "ottla.console", stdout=subprocess.DEVNULL, env=environment)
+    # If the worker has already ended, its exit code reports that.
+    with suppress(ConnectionError):
+        process.connection.sendall(msgspec.json.encode(settings) + b"\n")
+    process.connection.setblocking(False)
+    return process

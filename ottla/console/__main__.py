@@ -1,9 +1,8 @@
-"""Runs a console worker. A node starts it, with the control socket as the argument and the settings as input."""
+"""Runs a console worker. Standard input is its node's control socket, whose first line has the settings."""
 
 import os
 import resource
 import socket
-import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -18,7 +17,10 @@ NICENESS = 5
 def main() -> None:
     """Serve until the node closes the control socket."""
     os.nice(NICENESS)
-    settings = msgspec.json.decode(sys.stdin.buffer.read(), type=WorkerSettings)
+    control = socket.socket(fileno=0)
+    # Unbuffered, because reading ahead would lose the sockets that follow.
+    with control.makefile("rb", buffering=0) as lines:
+        settings = msgspec.json.decode(lines.readline(), type=WorkerSettings)
     _limit_memory(settings.memory_bytes_max)
 
     import uvloop
@@ -27,7 +29,6 @@ def main() -> None:
     from ottla.console.worker_server import WorkerServer
 
     configure(settings.log_level, settings.log_format)
-    control = socket.socket(fileno=int(sys.argv[1]))
     uvloop.run(WorkerServer(settings).serve_requests(control))
 
 

@@ -1,7 +1,7 @@
 """A node that a chaos test has started: `python -m ottla.chaos.targets.node_process CONFIG NODE_ID [KEY=VALUE ...]`.
 
-Each line on standard input sets the impairments of a fault. Each line on standard output is a NodeProgress. The node
-ends when its input is closed, so that it does not outlive the test. `ottla server` has no such control.
+Standard input is a socket: each line from the test sets the impairments of a fault, each line to it is a NodeProgress.
+The node ends with it, so that it does not outlive the test. `ottla server` has no such control.
 """
 
 import asyncio
@@ -85,4 +85,5 @@ class ImpairedPlatform(HostPlatform):
 
 
 if __name__ == "__main__":
+    os.dup2(0, 1)
     run_node(Path(sys.argv[1]), [f"broker.rack=rack-{sys.argv[2]}", *sys.argv[3:]], ImpairedPlatform(int(sys.argv[2])))

@@ -7,7 +7,6 @@ import shutil
 import signal
 import sys
 import tempfile
-from asyncio.subprocess import PIPE, Process
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
@@ -27,6 +26,7 @@ from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import TargetAdmin
+from ottla.child_process import ChildProcess
 from ottla.concurrency import run_uncancelled
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
@@ -60,11 +60,11 @@ class ProcessTarget:
         self.damaged: set[int] = set()
         self._folder: Path | None = None
         self._nodes: dict[int, LocalNode] = {}
-        self._processes: dict[int, Process] = {}
-        self._busy: list[Process] = []
-        self._started: asyncio.Queue[tuple[int, Process]] = asyncio.Queue()
-        self._joined: set[Process] = set()
-        self._ending: set[Process] = set()
+        self._processes: dict[int, ChildProcess] = {}
+        self._writers: dict[int, asyncio.StreamWriter] = {}
+        self._busy: list[ChildProcess] = []
+        self._started: asyncio.Queue[tuple[int, ChildProcess, asyncio.StreamReader]] = asyncio.Queue()
+        self._joined: set[ChildProcess] = set()
         self._commands: dict[int, bytes] = {}
         self._hits = Counter[int]()
         self._proxy = ClientProxy()
@@ -83,9 +83,8 @@ class ProcessTarget:
                 self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
                 await run_uncancelled(asyncio.to_thread(self._disks[node].make, DISK_BYTES))
             await self._start_node(node)
-        command = sys.executable, "-P", busy_process.__file__, str(self._scenario.host_load)
         for _ in range((os.cpu_count() or 1) if self._scenario.host_load else 0):
-            self._busy.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, process_group=0))
+            self._busy.append(ChildProcess.spawn("-P", busy_process.__file__, str(self._scenario.host_load)))
 
     async def _advertise(self, node: LocalNode) -> tuple[str, str]:
         """Return the gRPC and Kafka addresses for clients. They are the proxy's if a fault needs it."""
@@ -98,12 +97,14 @@ class ProcessTarget:
     async def close(self) -> None:
         await self._proxy.stop_proxy()
         for process in self._busy:
-            await process.communicate(b"\n")
+            process.connection.close()
+            await process.exit_code()
         self._admin.disconnect()
-        for node, process in self._processes.items():
+        for node in self._processes:
             await self.perform("kill", node)
-            await process.communicate()
             shutil.move(self._nodes[node].log, self._out / self._nodes[node].log.name)
+        for writer in self._writers.values():
+            writer.close()
         for disk in self._disks.values():
             await asyncio.to_thread(disk.give_up)
         if self._folder is not None:
@@ -112,7 +113,8 @@ class ProcessTarget:
     async def perform(self, action: str, node: int) -> None:
         process = self._processes[node]
         if action == "start":
-            if process.returncode is not None:
+            if process.has_ended:
+                self._writers[node].close()
                 await self._start_node(node)
             return
         if action == "power-cut":
@@ -120,28 +122,18 @@ class ProcessTarget:
             await asyncio.to_thread(self._disks[node].cut_power)
             await asyncio.to_thread(self._disks[node].come_back)
             return
-        with suppress(ProcessLookupError):
-            # `watch` reports a node that has ended by itself.
+        if action not in ("kill", "stop"):
             process.send_signal(SIGNALS[action])
-        if action in ("kill", "stop"):
-            self._ending.add(process)
-            try:
-                async with asyncio.timeout(STOP_TIMEOUT_S):
-                    await process.wait()
-            except TimeoutError:
-                raise ChaosError(f"node {node} has not stopped after {STOP_TIMEOUT_S:g} s; see its log") from None
+        elif not await process.stop(SIGNALS[action], STOP_TIMEOUT_S):
+            raise ChaosError(f"node {node} has not stopped after {STOP_TIMEOUT_S:g} s; see its log")
 
     async def _start_node(self, node: int) -> None:
-        command = [sys.executable, "-m", node_process.__name__, str(self._nodes[node].config), str(node)]
-        command += self._overrides.get(node, ())
+        arguments = [str(self._nodes[node].config), str(node), *self._overrides.get(node, ())]
         with self._nodes[node].log.open("ab") as log:
-            # Its own process group keeps Ctrl-C away. If the test is killed, the kernel ends a paused orphaned group.
-            process = await asyncio.create_subprocess_exec(
-                *command, stdin=PIPE, stdout=PIPE, stderr=log, process_group=0
-            )
-        self._processes[node] = process
-        _write_stdin(process, b"".join(self._commands.values()))
-        self._started.put_nowait((node, process))
+            process = self._processes[node] = ChildProcess.spawn("-m", node_process.__name__, *arguments, stderr=log)
+        reader, self._writers[node] = await asyncio.open_connection(sock=process.connection)
+        self._writers[node].write(b"".join(self._commands.values()))
+        self._started.put_nowait((node, process, reader))
 
     def has_joined(self, node: int) -> bool:
         return self._processes[node] in self._joined
@@ -151,29 +143,32 @@ class ProcessTarget:
             while True:
                 tasks.create_task(self._watch_process(*await self._started.get(), recorder))
 
-    async def _watch_process(self, node: int, process: Process, recorder: HistoryRecorder) -> None:
-        assert process.stdout is not None
-        async for line in process.stdout:
-            progress = msgspec.json.decode(line, type=node_process.NodeProgress)
-            self._hits.update(progress.hits)
-            if progress.has_joined:
-                self._joined.add(process)
+    async def _watch_process(
+        self, node: int, process: ChildProcess, lines: asyncio.StreamReader, recorder: HistoryRecorder
+    ) -> None:
+        # A node that ends with unread commands resets its connection.
+        with suppress(ConnectionError):
+            async for line in lines:
+                progress = msgspec.json.decode(line, type=node_process.NodeProgress)
+                self._hits.update(progress.hits)
+                if progress.has_joined:
+                    self._joined.add(process)
         had_joined = process in self._joined
         self._joined.discard(process)
-        code = await process.wait()
+        code = await process.exit_code()
         # A positive code after a signal means that a controlled shutdown has failed.
-        if (process not in self._ending or (had_joined and code > 0)) and node not in self.damaged:
+        if (not process.was_stopped or (had_joined and code > 0)) and node not in self.damaged:
             text = f"node {node} ended with code {code}: {last_lines(self._nodes[node], 1)}"
             recorder.record(ViolationObserved(recorder.now(), "crash", text))
-        self._ending.discard(process)
 
     def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
         self._proxy.impairments.set_fault(fault, impairments)
         line = self._commands[fault] = msgspec.json.encode((fault, impairments)) + b"\n"
         if not impairments:
             del self._commands[fault]
-        for process in self._processes.values():
-            _write_stdin(process, line)
+        for writer in self._writers.values():
+            if not writer.is_closing():
+                writer.write(line)
 
     def hits(self, fault: int) -> int:
         return self._hits[fault] + self._proxy.impairments.hits[fault]
@@ -203,9 +198,3 @@ class ProcessTarget:
     def _data(self, node: int) -> Path:
         # Not the setting log.dir: a scenario must not make the test delete a directory that it has not created.
         return self._nodes[node].folder / f"node{node}"
-
-
-def _write_stdin(process: Process, lines: bytes) -> None:
-    assert process.stdin is not None
-    if not process.stdin.is_closing():
-        process.stdin.write(lines)

@@ -2,9 +2,7 @@
 
 import asyncio
 import signal
-import socket
-import sys
-from contextlib import ExitStack
+from contextlib import suppress
 from typing import Protocol
 
 import msgspec
@@ -13,16 +11,16 @@ from msgspec import structs
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
+from ottla.child_process import ChildProcess, RestartBackoff
 from ottla.cli.handlers.worker import ExitCode
 from ottla.cli.terminal import echo
 from ottla.concurrency import run_until_first_ends
-from ottla.retries.core.policy import Exponential
 
 RESPONSE_S = 1.0
 """How long a process may take to report its state."""
 REPORT_MAX_BYTES = 64 << 20
-PAUSES = Exponential("500ms", "30s")
-WELL_AGAIN_S = 60.0
+RESTART_PAUSES_S = (0.5, 1, 2, 4, 8, 16, 30)
+BACKOFF_RESET_S = 60.0
 """A process that has run for this long did not fail at startup."""
 
 
@@ -49,9 +47,7 @@ class ServedApp(Protocol):
 class WorkerProcess:
     """A process that runs an app. It stops when this process ends."""
 
-    def __init__(
-        self, process: asyncio.subprocess.Process, line: asyncio.StreamReader, end: asyncio.StreamWriter
-    ) -> None:
+    def __init__(self, process: ChildProcess, line: asyncio.StreamReader, end: asyncio.StreamWriter) -> None:
         """line, end: the connection to its standard input."""
         self.process = process
         self._line = line
@@ -65,17 +61,8 @@ class WorkerProcess:
     @classmethod
     async def start(cls, target: str) -> "WorkerProcess":
         """Start a process that loads the app."""
-        ours, theirs = socket.socketpair()
-        with theirs, ExitStack() as on_failure:
-            on_failure.enter_context(ours)
-            process = await asyncio.create_subprocess_exec(
-                *(sys.executable, "-m", "ottla.cli.handlers.worker", target),
-                stdin=theirs.fileno(),
-                # This process handles Ctrl-C and then signals the others.
-                process_group=0,
-            )
-            on_failure.pop_all()
-        return cls(process, *await asyncio.open_connection(sock=ours, limit=REPORT_MAX_BYTES))
+        process = ChildProcess.spawn("-m", "ottla.cli.handlers.worker", target)
+        return cls(process, *await asyncio.open_connection(sock=process.connection, limit=REPORT_MAX_BYTES))
 
     async def loaded(self) -> bool:
         """Wait until the app is loaded. Return false if the process has ended."""
@@ -123,22 +110,17 @@ class WorkerProcess:
             "holds the GIL for so long, run it in another process",
             err=True,
         )
-        self.send(signal.SIGKILL)
+        self.process.send_signal(signal.SIGKILL)
 
     async def ended(self) -> int:
         """Wait for the exit code; a negative one is the signal that ended the process. Kills a silent process."""
         await run_until_first_ends(self._exit(), self._kill_when_silent())
-        code = await self.process.wait()
+        code = await self.process.exit_code()
         self._end.close()
         return code
 
     async def _exit(self) -> None:
-        await self.process.wait()
-
-    def send(self, number: signal.Signals) -> None:
-        """Send a signal unless the process has ended."""
-        if self.process.returncode is None:
-            self.process.send_signal(number)
+        await self.process.exit_code()
 
 
 class WorkerPool:
@@ -192,12 +174,11 @@ class WorkerPool:
 
     def _send(self, number: signal.Signals) -> None:
         for worker in self._workers:
-            worker.send(number)
+            worker.process.send_signal(number)
 
     async def _keep_one(self) -> None:
-        clock, deaths = asyncio.get_running_loop(), 0
+        backoff = RestartBackoff(RESTART_PAUSES_S, BACKOFF_RESET_S)
         while not self._stopping.is_set():
-            began_s = clock.time()
             code = await self._run_worker()
             if self._stopping.is_set():
                 return
@@ -206,16 +187,17 @@ class WorkerPool:
                 self._ended = ExitCode.UNSERVABLE
                 self.stop()
                 return
-            deaths = 1 if clock.time() - began_s > WELL_AGAIN_S else deaths + 1
-            pause_s = PAUSES.after(deaths) / 1000
+            pause_s = backoff.note_failure(asyncio.get_running_loop().time())
             echo(f"ottla: a process has ended ({_cause(code)}); restarting in {pause_s:g} s", err=True)
-            await self._pause(pause_s)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(pause_s):
+                    await self._stopping.wait()
 
     async def _run_worker(self) -> int:
         worker = await WorkerProcess.start(self._target)
         self._workers.add(worker)
         if self._stopping.is_set():
-            worker.send(signal.SIGTERM)
+            worker.process.send_signal(signal.SIGTERM)
         has_loaded = await worker.loaded()
         if has_loaded:
             self._loaded.set()
@@ -226,13 +208,6 @@ class WorkerPool:
         if self._stopping.is_set() and has_loaded and code != ExitCode.WELL and self._ended is ExitCode.WELL:
             self._ended = ExitCode.FAILED
         return code
-
-    async def _pause(self, limit_s: float) -> None:
-        try:
-            async with asyncio.timeout(limit_s):
-                await self._stopping.wait()
-        except TimeoutError:
-            return
 
 
 def _cause(code: int) -> str:

@@ -51,7 +51,7 @@ def test_a_worker_that_keeps_failing_starts_after_a_pause(program: str, monkeypa
         async with asyncio.timeout(LIMIT_S):
             while "has failed 2 times: try again in" not in await refusal():  # noqa: ASYNC110
                 await asyncio.sleep(0)
-        monkeypatch.setattr(worker_process, "RESTART_PAUSES_S", (0,))
+        worker._general._backoff.restart_at_s -= 1000
         assert "times" not in await refusal()
         await worker.close_worker()
 

@@ -6,12 +6,11 @@ import socket
 import subprocess
 import sys
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
 
 import pytest
 
 from ottla.cli.handlers.worker import LOADED, ExitCode
-from ottla.cli.handlers.worker_pool import WorkerPool, WorkerProcess
+from ottla.cli.handlers.worker_pool import WorkerPool
 from tests.timeouts import LIMIT_S
 
 APP = """
@@ -89,15 +88,6 @@ def test_a_process_that_holds_the_gil_is_replaced(
     # Functions of a PyDLL do not release the GIL.
     assert starts(folder, "app.run = ctypes.PyDLL(None).pause", 2) >= 2
     assert "has not responded for 1 s and is killed" in capfd.readouterr().err
-
-
-def test_a_cancelled_start_closes_its_sockets(monkeypatch: pytest.MonkeyPatch) -> None:
-    pair = socket.socketpair()
-    monkeypatch.setattr("ottla.cli.handlers.worker_pool.socket", Mock(socketpair=lambda: pair))
-    monkeypatch.setattr(asyncio, "create_subprocess_exec", AsyncMock(side_effect=asyncio.CancelledError))
-    with pytest.raises(asyncio.CancelledError):
-        asyncio.run(WorkerProcess.start("service"))
-    assert [each.fileno() for each in pair] == [-1, -1]
 
 
 def test_a_process_stops_when_its_parent_ends_during_a_request(folder: Path) -> None:

@@ -1,0 +1,80 @@
+"""Supervises child processes: starts, signals, awaits and stops them, and spaces out their restarts."""
+
+import asyncio
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from contextlib import ExitStack, suppress
+from typing import Any
+
+
+class ChildProcess:
+    """Controls one process. The child must end when `connection` closes, so that it does not outlive its parent."""
+
+    def __init__(self, pid: int, connection: socket.socket, reap: Callable[[], int]) -> None:
+        """reap: blocks until the process has ended, and returns its exit code. The caller closes `connection`."""
+        self.pid = pid
+        self.connection = connection
+        self.was_stopped = False
+        """Whether this process has sent it SIGTERM or SIGKILL."""
+        self._exit_code = Future[int]()
+        # A running future cannot be cancelled by one of its waiters.
+        self._exit_code.set_running_or_notify_cancel()
+        threading.Thread(target=lambda: self._exit_code.set_result(reap()), name="reaper", daemon=True).start()
+
+    @classmethod
+    def spawn(cls, *arguments: str, **options: Any) -> "ChildProcess":
+        """Start Python with the connection as its standard input, in any thread. options: for Popen. Raises OSError."""
+        ours, theirs = socket.socketpair()
+        with theirs, ExitStack() as on_failure:
+            on_failure.enter_context(ours)
+            # Its own process group keeps Ctrl-C away. If the parent is killed, the kernel ends a paused orphaned group.
+            process = subprocess.Popen([sys.executable, *arguments], stdin=theirs.fileno(), process_group=0, **options)
+            on_failure.pop_all()
+        return cls(process.pid, ours, process.wait)
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the exit code is known."""
+        return self._exit_code.done()
+
+    def exit_code(self) -> asyncio.Future[int]:
+        """Return a future for the exit code; a negative one is the signal that ended the process."""
+        return asyncio.wrap_future(self._exit_code)
+
+    def send_signal(self, number: signal.Signals) -> None:
+        """Send a signal unless the process has ended."""
+        if not self.has_ended:
+            self.was_stopped |= number in (signal.SIGTERM, signal.SIGKILL)
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    async def stop(self, number: signal.Signals, grace_s: float | None = None) -> bool:
+        """Send a signal, and SIGKILL after `grace_s`. Returns whether the process has ended before that."""
+        self.send_signal(number)
+        ended, _ = await asyncio.wait([self.exit_code()], timeout=grace_s)
+        self.send_signal(signal.SIGKILL)
+        return bool(ended)
+
+
+class RestartBackoff:
+    """Keeps a process that fails again and again from using up the processor. Pure."""
+
+    def __init__(self, pauses_s: Sequence[float], reset_s: float) -> None:
+        """The last pause repeats. They begin again with the first if no failure follows a pause within `reset_s`."""
+        self._pauses_s = pauses_s
+        self._reset_s = reset_s
+        self.failures = 0
+        self.restart_at_s = 0.0
+
+    def note_failure(self, now_s: float) -> float:
+        """Count a failure, and return the pause before the next start."""
+        self.failures = self.failures + 1 if now_s - self.restart_at_s < self._reset_s else 1
+        pause_s = self._pauses_s[: self.failures][-1]
+        self.restart_at_s = now_s + pause_s
+        return pause_s
