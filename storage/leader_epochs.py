@@ -88,7 +88,3 @@ class LeaderEpochs:
         """Remove all epochs after the log was emptied."""
         self._starts.clear()
         self._epochs.clear()
-
-    def copy(self) -> "LeaderEpochs":
-        """Return an independent copy."""
-        return LeaderEpochs(self.entries())

@@ -31,6 +31,7 @@ class FlushState:
         self._segments = segments
         self._in_flight: list[FlushTicket] = []
         self.synced_offset = synced_offset
+        """Everything before it is durable. It is at most the log end, and so is the end of every ticket in flight."""
 
     @property
     def dirty(self) -> bool:

@@ -112,6 +112,8 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     segments = _open_segments(run, live, clean=clean)
     append_times.set_creation_times(segments, saved, now_ms)
     end = segments[-1].end_offset
+    if log_start > end:
+        raise LogDamagedError(f"{folder} ends at offset {end}, before its start {log_start}: use the other replicas")
     unclean = not clean or end != run.recovery_point
     for segment in segments:
         segment.named = not unclean

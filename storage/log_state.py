@@ -34,13 +34,7 @@ class ShownOffsets(Protocol):
 
 
 class LogState:
-    """Owns the fields of one log: nothing else writes them.
-
-    segments: oldest first; the last one accepts appends. sequence: that of the newest segment. cuts: how often the
-    log was truncated. gaps: new segments may have missing offsets. first_dirty_offset: compaction has processed
-    everything before it. clock_ms: the last wall-clock time that was passed to this log. offline: the error that
-    fenced it (KAFKA-10778).
-    """
+    """Owns the fields of one log: nothing else writes them."""
 
     __slots__ = (
         "_shown",
@@ -81,17 +75,25 @@ class LogState:
         self.files = files
         self.config = config
         self.segments = segments
+        """Never empty, and ordered by base offset. Only the last one accepts appends."""
         self.sequence = sequence
+        """That of the newest segment. It only grows."""
         self.cuts = 0
+        """The number of truncations. Only a truncation lowers an offset."""
         self.gaps = config.compacts or segments[-1].name.gaps
+        """Whether new segments may have missing offsets. Once set, it stays."""
         self.log_start_offset = log_start_offset
+        """At most the log end. It may be inside a batch, and beyond the synced offset."""
         self.log_end_offset = segments[-1].end_offset
         self.first_dirty_offset = first_dirty_offset
+        """Compaction has processed everything before it."""
         self.flush_state = FlushState(files, segments, synced_offset)
         self.epochs = epochs
         self.producers = producers
         self.clock_ms = clock_ms
+        """The last wall-clock time that was passed to this log."""
         self.offline: LogOfflineError | None = None
+        """The error that fenced the log. It stays until the log is opened again (KAFKA-10778)."""
         self._shown: ShownOffsets | None = None
 
     def show_in(self, shown: ShownOffsets) -> None:
@@ -101,6 +103,8 @@ class LogState:
 
     def _show(self) -> None:
         """Update the published offsets. Every method that moves the log's start or end calls this last."""
+        assert self.log_start_offset <= self.log_end_offset, f"{self.folder} starts after its end"
+        assert self.flush_state.synced_offset <= self.log_end_offset, f"{self.folder} is synced beyond its end"
         if self._shown is not None:
             self._shown.log_start_offset = self.log_start_offset
             self._shown.log_end_offset = self.log_end_offset
@@ -233,11 +237,10 @@ class LogState:
         self.check_online()
         self._begin_segment(offset, self.clock_ms, resets=True)
         self._drop(0)
-        self._ends_at(offset, producers or ProducerStates())
         self.log_start_offset = self.first_dirty_offset = offset
         self.flush_state.reset(offset)
         self.epochs.clear()
-        self._show()
+        self._ends_at(offset, producers or ProducerStates())
 
     def _drop(self, first: int) -> None:
         """Make all segments from `first` on void, except the newest."""
@@ -276,6 +279,7 @@ class LogState:
 
     def drop_oldest(self, count: int) -> None:
         """Remove the oldest `count` segments, which must be before the log's start; the caller removes their files."""
+        assert self.segments[count - 1].end_offset <= self.log_start_offset, f"{self.folder} would lose records"
         del self.segments[:count]
 
     # Compaction.
@@ -305,6 +309,7 @@ class LogState:
         if self.offline is not None:
             self.flush_state.forget(ticket)
             return
+        assert ticket.end_offset <= self.log_end_offset, f"{self.folder} would be synced beyond its end"
         try:
             self.flush_state.complete(ticket)
         except OSError as error:

@@ -40,6 +40,7 @@ class FollowerState(msgspec.Struct):
     leader_id: int
     leader_epoch: int
     high_watermark: int
+    """It decreases only with the log end. Unlike a leader's, it may advance beyond the durable end."""
 
 
 class Appended(NamedTuple):
@@ -91,6 +92,7 @@ class Partition:
         self._node_id = node_id
         self._guard = guard if guard is not None else DiskGuard(log.disk)
         self._waiters: deque[Waiter] = deque()
+        """Ordered by end offset, and all of the current leader epoch."""
 
     @property
     def name(self) -> str:
@@ -99,7 +101,7 @@ class Partition:
 
     @property
     def high_watermark(self) -> int:
-        """Records below this offset are on every in-sync replica and may be read."""
+        """Records below it are on every in-sync replica and may be read. Log start <= high watermark <= log end."""
         return self.role.high_watermark
 
     @property
@@ -159,6 +161,7 @@ class Partition:
 
     def become_leader(self, state: LeaderState) -> None:
         """Start a leader epoch. Requests that wait for an older epoch fail."""
+        assert state.high_watermark >= self.high_watermark, f"an election lowers the high watermark of {self.name}"
         self._fail_waiters(state.leader_epoch, self._node_id)
         self.log.assign_leader_epoch(state.leader_epoch)
         self.role = state
@@ -207,6 +210,8 @@ class Partition:
         try:
             self.log.append_as_follower(batches, times)
         except LogOfflineError as error:
+            # An empty log first moves back to the beginning of a batch that spans its start.
+            self.role.high_watermark = min(self.high_watermark, self.log.log_end_offset)
             self._failed(error)
             raise
 
@@ -275,13 +280,13 @@ class Partition:
             self.high_watermark_moved()
 
     def follower_saw(self, high_watermark: int) -> None:
-        """Take the leader's high watermark, up to the end of this log. It never decreases."""
+        """Take the leader's high watermark, within the bounds of this log. It never decreases."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
-        reached = min(high_watermark, self.log.log_end_offset)
+        reached = min(max(high_watermark, self.log.log_start_offset), self.log.log_end_offset)
         if reached > role.high_watermark:
             role.high_watermark = reached
-            self.on_commit.run()
+            self.high_watermark_moved()
 
     def truncate(self, offset: int, known: TruncationPlan | None = None) -> None:
         """Truncate a follower's log. The high watermark decreases only after an unclean election."""
@@ -290,6 +295,7 @@ class Partition:
         self.log.truncate_to(offset, known)
         self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
         role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
+        assert self.log.log_start_offset <= role.high_watermark, (self.log, role)
 
     def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
         """Discard a follower's whole log because the leader's log starts beyond its end.
@@ -312,6 +318,7 @@ class Partition:
     def high_watermark_moved(self) -> None:
         """Complete the requests that waited for offsets now below the high watermark."""
         reached = self.role.high_watermark
+        assert self.log.log_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
         waiters = self._waiters
         while waiters and waiters[0].end_offset <= reached:
             done = waiters.popleft().done
@@ -329,9 +336,7 @@ class Partition:
 
     def close_replica(self) -> None:
         """Fail waiting requests and give up the role when the replica leaves this broker."""
-        self._fail_waiters(self.role.leader_epoch, -1)
-        self.role = FollowerState(-1, self.role.leader_epoch, self.role.high_watermark)
-        self.on_commit.run()
+        self.become_follower(-1, self.role.leader_epoch)
         self.on_append.run()
 
     def _fail_waiters(self, leader_epoch: int, leader_id: int) -> None:

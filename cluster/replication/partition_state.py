@@ -63,6 +63,7 @@ class FollowerProgress(msgspec.Struct):
     """The leader's view of one follower.
 
     end_offset: the first offset that the follower does not hold durably, -1 before its first message in this epoch.
+    It decreases only with a new broker epoch.
     caught_up_ms: when it last held everything the leader had at that time.
     mark_offset, mark_ms: a past log end of the leader and its time. A follower that reaches it was caught up at that
     time, even if the log has grown since (under constant load it always has).
@@ -91,8 +92,6 @@ class FollowerProgress(msgspec.Struct):
 class LeaderState(msgspec.Struct):
     """The state of one leader epoch of one partition, from election to replacement.
 
-    own_end_offset is the leader's own durable end: unflushed bytes never count.
-
     followers: the other replicas, and every other node that has sent a message in this leader epoch. A new replica may
     know its assignment before the leader does, and its first message may be the only one for long. Removing a replica
     starts a new leader epoch, so every node that sends in this one is or becomes a replica.
@@ -101,11 +100,14 @@ class LeaderState(msgspec.Struct):
     node_id: int
     leader_epoch: int
     partition_epoch: int
+    """It only grows."""
     replicas: tuple[int, ...]
     isr_state: IsrState
     epoch_start_offset: int
     high_watermark: int
+    """It never decreases, and advances only to an offset that every member of the maximal ISR holds durably."""
     own_end_offset: int
+    """The leader's durable end. It never decreases, but may begin below the inherited high watermark."""
     min_insync_replicas: int
     followers: dict[int, FollowerProgress] = msgspec.field(default_factory=dict)
 

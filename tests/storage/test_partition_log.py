@@ -3,6 +3,7 @@
 import random
 from collections.abc import Iterator
 
+import msgspec
 import pytest
 from crc32c import crc32c
 
@@ -12,7 +13,14 @@ from ottla.records.batch import HEADER_BYTES, iter_headers, parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import BatchBuilder, decode_batch
-from ottla.storage.errors import BatchTooLargeError, DiskFullError, InvalidTimestampError, OffsetOutOfRangeError
+from ottla.storage import log_checkpoint
+from ottla.storage.errors import (
+    BatchTooLargeError,
+    DiskFullError,
+    InvalidTimestampError,
+    LogDamagedError,
+    OffsetOutOfRangeError,
+)
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import expired_segments
@@ -388,3 +396,13 @@ def test_lookups_by_time_skip_unreadable_batches(log: PartitionLog, shape: str) 
     assert (found.offset, found.timestamp_ms) == (readable[2], NOW_MS + 500)
     newest = run(log.max_timestamp(end_offset=end))
     assert newest == found
+
+
+def test_a_checkpoint_with_a_start_beyond_the_end_is_damage(disk: SimDisk, log: PartitionLog) -> None:
+    fill(log, 1)
+    run(log.close_log())
+    saved = log_checkpoint.load(disk, "t-0")
+    assert saved is not None
+    run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, log_start_offset=3)))
+    with pytest.raises(LogDamagedError, match="before its start 3"):
+        PartitionLog.open(disk, "t-0", log.config, clean=True, now_ms=NOW_MS)

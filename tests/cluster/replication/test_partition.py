@@ -256,3 +256,21 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
     assert partition.read_to_high_watermark(0, 1 << 20).next_offset == 1
     guard.check_free_space()
     assert put(partition, batch()).base_offset == 1
+
+
+def test_a_follower_keeps_its_high_watermark_within_its_log_whatever_the_leader_sends() -> None:
+    partition = replica(1)
+    partition.append_as_follower(batch(b"a", b"b", b"c", leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
+    partition.log.advance_log_start(2)
+    partition.follower_saw(1)
+    assert partition.high_watermark == 2
+
+
+def test_a_failed_append_of_a_batch_that_spans_the_log_start_leaves_no_high_watermark_beyond_the_end() -> None:
+    full = disk()
+    partition = replica(1, on=full)
+    partition.restart_at(2)
+    full.capacity = full.used_bytes()
+    with pytest.raises(DiskFullError):
+        partition.append_as_follower(batch(b"a", b"b", b"c", leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
+    assert partition.high_watermark == partition.log.log_end_offset == 0
