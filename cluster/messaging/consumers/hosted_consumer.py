@@ -83,11 +83,13 @@ class HostedConsumer:
     def drain(self) -> None:
         """Deliver no more records. The client can still acknowledge those that it has."""
         self.state.apply_event("drain")
+        self.records.return_held_record()
         self.changed.set()
 
     def leave(self, max_wait_s: float) -> None:
         """Deliver no more records. Leave the group when all are settled, or after `max_wait_s`."""
         self.state.apply_event("leave")
+        self.records.return_held_record()
         self.changed.set()
         self._max_wait_s = max_wait_s
         self._leaving.set()
@@ -133,6 +135,4 @@ class HostedConsumer:
     def is_settled(self) -> bool:
         """Return whether no record is outstanding and every acknowledgement is committed and reported."""
         commits = self.commits
-        return not (self.records.has_held_record or commits.have_outcomes or commits.have_changed) and (
-            self.partitions.are_settled
-        )
+        return not (commits.have_outcomes or commits.have_changed) and self.partitions.are_settled

@@ -125,11 +125,6 @@ class OutstandingRecords:
         """Return the number of unsettled records, including the one that waits for the next response."""
         return sum(partition.busy for partition in self._partitions.values())
 
-    @property
-    def has_held_record(self) -> bool:
-        """Return whether a record waits for the next response."""
-        return self._held is not None
-
     def is_in_flight(self, record: DeliveredRecord) -> bool:
         """Return whether a record is unsettled and still belongs to this consumer."""
         partition = self._partitions.get(record.ack_id.partition(".")[0])
@@ -173,6 +168,12 @@ class OutstandingRecords:
         if partition is not None:
             partition.return_unprocessed(ack_id.offset, ack_id.attempt)
             self._commit_and_wake_stream()
+
+    def return_held_record(self) -> None:
+        """Return the record that waits for the next response, because no further record will be sent."""
+        held, self._held = self._held_record(), None
+        if held is not None:
+            self.return_unprocessed(held.ack_id)
 
     def abandon(self) -> None:
         """Count all records of a disconnected client as delivered, because it did not ack or nack them."""

@@ -1,7 +1,8 @@
-"""An ended Consume stream leaves nothing in its node's memory."""
+"""A Consume stream ends when it should, and leaves nothing in its node's memory."""
 
 import asyncio
 import gc
+import string
 from collections.abc import Iterator
 from typing import Any
 from weakref import WeakSet
@@ -18,6 +19,7 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
+from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
 from tests.simulation.messages.test_messages import small_cluster
@@ -65,6 +67,31 @@ def test_a_cancelled_stream_frees_its_records_without_the_garbage_collector() ->
         assert len(made) >= len(HOLDS_RECORDS)
         await until(lambda: not made, LEAVE_S, "the end of all that holds records")
         assert (broker.deliveries.record_memory.used, broker.deliveries.record_memory.partitions) == (0, 0)
+        await cluster.stop()
+
+    simulate(run())
+
+
+def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last_response() -> None:
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        journal = Journal()
+        for key in string.ascii_letters:
+            await Publisher(cluster, journal, key).publish(key, 1)
+        broker = cluster.brokers()[0]
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        line: Any = Line(cluster.stream("client"), journal)
+        request = subscribe(100)
+        request.subscribe.max_response_bytes = 200
+        line.say(request)
+        async with asyncio.timeout(LEAVE_S), asyncio.TaskGroup() as tasks:
+            tasks.create_task(listener.serve(ANYBODY, line))
+            received, acked = 0, 0
+            while not received or acked < received or line.has_more:
+                response = await line.hear()
+                received, acked = received + len(response.records), acked + len(response.acked)
+                line.say(pb.ConsumeRequest(ack=[record.ack_id for record in response.records], drain=received > 0))
+        assert received < len(string.ascii_letters)
         await cluster.stop()
 
     simulate(run())
