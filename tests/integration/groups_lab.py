@@ -122,7 +122,9 @@ class KafkaMember:
 class KafkaPythonMember:
     """A kafka-python consumer that reads until it is told to stop."""
 
-    def __init__(self, cluster: LocalCluster, group: str, topic: str) -> None:
+    def __init__(self, cluster: LocalCluster, group: str, topic: str, *ignored: type[Exception]) -> None:
+        """ignored: errors after which it polls again."""
+        self._ignored = ignored
         self.read: list[tuple[int, int]] = []
         self.partitions: set[int] = set()
         self._topic = topic
@@ -151,9 +153,12 @@ class KafkaPythonMember:
         consumer = KafkaConsumer(self._topic, **self._settings)
         try:
             while not stop.is_set():
-                found = consumer.poll(timeout_ms=1000)
-                self.partitions = {each.partition for each in consumer.assignment()}
-                for where, records in found.items():
+                try:
+                    polled = consumer.poll(timeout_ms=1000)
+                except self._ignored:
+                    continue
+                self.partitions = {where.partition for where in consumer.assignment()}
+                for where, records in polled.items():
                     self.read += [(where.partition, each.offset) for each in records]
         finally:
             consumer.close()

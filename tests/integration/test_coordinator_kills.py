@@ -1,171 +1,88 @@
-"""The coordinator of a group is killed again and again under real clients that read and commit (G1, G2, G3)."""
+"""The coordinator of groups is killed again and again under real clients that read and commit (G1, G2, G3)."""
 
 import asyncio
-import threading
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import suppress
+from pathlib import Path
 
 import pytest
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic  # type: ignore[attr-defined]
+from kafka.errors import KafkaError
 
+from ottla import Admin
+from ottla.chaos.checkers.verdict import judge_history
+from ottla.chaos.clients.workload import WorkloadClients
+from ottla.chaos.history import CommitOp, History, RunStarted, SendOp
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario, Guarantees, Workload
+from ottla.chaos.targets.hooks import local_target
+from ottla.client.errors import ClientError
 from ottla.local.cluster import LocalCluster
-from tests.compat.target import Target
-from tests.integration.group_load import Account, ConfluentMember, Member, PythonMember, until
+from tests.integration.groups_lab import KafkaPythonMember, quick_cluster, until
 from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
-GROUP, TOPIC = "readers", "read"
-PARTITIONS = 6
-RATE_PAUSE_S = 0.003
-NOT_YET = (KafkaError.NOT_COORDINATOR, KafkaError.COORDINATOR_NOT_AVAILABLE, KafkaError.COORDINATOR_LOAD_IN_PROGRESS)
-LEADER_CHANGES = (
-    KafkaError.NOT_LEADER_FOR_PARTITION,
-    KafkaError.LEADER_NOT_AVAILABLE,
-    KafkaError.OFFSET_NOT_AVAILABLE,
-    KafkaError._UNKNOWN_PARTITION,
+TOPIC = "read"
+# Members rejoin, so that partitions change their owners. The offset client finds commits that a coordinator has lost.
+WORKLOAD = Workload(
+    rate=60, producers=("kafka",), consumers=(), groups=(("kafka", "kafka"),), rejoin_every=5, kafka_offset_clients=1
 )
+SCENARIO = ChaosScenario(workload=WORKLOAD, guarantees=Guarantees(recovery_seconds=LIMIT_S))
 
 
-def kafka_addresses(cluster: LocalCluster) -> str:
-    return ",".join(node.kafka for node in cluster.nodes)
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    """Three nodes, of which one coordinates all groups."""
+    yield from quick_cluster(tmp_path / "cluster", {"offsets.topic.num.partitions": "1"})
 
 
-@contextmanager
-def produced(addresses: str, topic: str) -> Iterator[None]:
-    """Produce for the duration of the block. At its end, no record may be left unsent."""
-    producer = Producer({"bootstrap.servers": addresses, "enable.idempotence": True, "log_level": 0})
-    ending = threading.Event()
-
-    def send() -> None:
-        number = 0
-        while not ending.wait(RATE_PAUSE_S):
-            producer.produce(topic, b"%d" % number, partition=number % PARTITIONS)
-            producer.poll(0)
-            number += 1
-
-    thread = threading.Thread(target=send, daemon=True)
-    thread.start()
-    try:
-        yield
-    finally:
-        ending.set()
-        thread.join(10)
-        assert producer.flush(60) == 0
+async def more_commits(recorder: HistoryRecorder) -> None:
+    start = len(recorder.events)
+    await until(
+        lambda: sum(isinstance(event, CommitOp) and event.status == "ok" for event in recorder.events[start:]) >= 2,
+        "commits of the group",
+    )
 
 
-def kill_coordinators(cluster: LocalCluster, times: int) -> None:
-    addresses = kafka_addresses(cluster)
-    admin = AdminClient({"bootstrap.servers": addresses, "log_level": 0})
-    settings = {"min.insync.replicas": "2"}
-    made = admin.create_topics([NewTopic(TOPIC, PARTITIONS, 3, config=settings)])
-    made[TOPIC].result(30)
-    account = Account()
-    members: list[Member] = [
-        ConfluentMember(addresses, GROUP, TOPIC, account, "confluent-1"),
-        ConfluentMember(addresses, GROUP, TOPIC, account, "confluent-2"),
-        PythonMember(addresses, GROUP, TOPIC, account, "python-1"),
-    ]
-    with produced(addresses, TOPIC):
-        for each in members[:2]:
-            each.start()
-        for number in range(times):
-            if number == 1:
-                # A new member makes partitions change owners, too.
-                members[2].start()
-            more_commits(account, members)
-            victim = coordinator(cluster)
-            cluster.kill(victim)
-            known = account.known()
-            account.fetched(known, fetch(addresses))
-            more_commits(account, members)
-            cluster.start(victim)
-            asyncio.run(cluster.wait_serving([victim]))
-            account.check()
-    ends = end_offsets(addresses)
-
-    def all_read() -> bool:
-        return all(account.known().get(each, 0) >= end for each, end in ends.items())
-
-    until(all_read, "commits up to the end")
-    assert account.committers == {each.name for each in members}
-    for each in members:
-        each.stop()
-    account.fetched(account.known(), fetch(addresses))
-    account.check()
-    account.check_nothing_skipped(ends)
+async def coordinator(admin: Admin) -> int:
+    async with asyncio.timeout(LIMIT_S):
+        while True:
+            with suppress(ClientError):
+                return await admin.coordinator("python")
+            await asyncio.sleep(0.05)
 
 
-def coordinator(cluster: LocalCluster) -> int:
-    """Wait until the group has a coordinator, and return its node id."""
-    target = Target(kafka_addresses(cluster), "groups")
-    try:
-        host, port = target.coordinator(GROUP)
-    finally:
-        target.close()
-    return next(each.node_id for each in cluster.nodes if each.kafka == f"{host}:{port}")
-
-
-def more_commits(account: Account, members: list[Member]) -> None:
-    target = account.commits + 10
-    until(lambda: account.commits >= target or any(each.error for each in members), "commits of the group")
-    for each in members:
-        if each.error is not None:
-            raise each.error
-
-
-def fetch(addresses: str) -> dict[int, int]:
-    """Fetch the offsets from the current coordinator."""
-    consumer = Consumer({"bootstrap.servers": addresses, "group.id": GROUP, "log_level": 0})
-    found: dict[int, int] = {}
-
-    def answered() -> bool:
-        wanted = [TopicPartition(TOPIC, each) for each in range(PARTITIONS)]
-        try:
-            answer = consumer.committed(wanted, timeout=LIMIT_S)
-        except KafkaException as refused:
-            # librdkafka retries if a node does not answer, but not if the node is not yet the coordinator.
-            if refused.args[0].code() not in NOT_YET:
-                raise
-            return False
-        found.update((each.partition, max(each.offset, 0)) for each in answer)
-        return True
-
-    try:
-        until(answered, "committed positions")
-    finally:
-        consumer.close()
-    return found
-
-
-def end_offsets(addresses: str) -> dict[int, int]:
-    consumer = Consumer({"bootstrap.servers": addresses, "group.id": "ends", "log_level": 0})
-    found: dict[int, int] = {}
-
-    def answered() -> bool:
-        try:
-            for each in range(PARTITIONS):
-                found[each] = consumer.get_watermark_offsets(TopicPartition(TOPIC, each), timeout=LIMIT_S)[1]
-        except KafkaException as refused:
-            # Leaders are still returning to the last killed node, and librdkafka does not repeat this request.
-            if refused.args[0].code() not in LEADER_CHANGES:
-                raise
-            return False
-        return True
-
-    try:
-        until(answered, "end offsets")
-    finally:
-        consumer.close()
-    return found
+async def kill_coordinators(cluster: LocalCluster, times: int) -> None:
+    recorder = HistoryRecorder()
+    recorder.record(RunStarted(0, SCENARIO, "three processes", (1, 2, 3)))
+    clients = WorkloadClients(WORKLOAD, local_target(cluster.folder), TOPIC, 0, recorder)
+    async with Admin(cluster.bootstrap) as admin, asyncio.TaskGroup() as tasks:
+        await admin.create_topic(TOPIC, partitions=WORKLOAD.partitions, replication_factor=3)
+        await clients.start_clients(tasks, LIMIT_S)
+        # kafka-python raises if it is given a coordinator that is no longer in its metadata.
+        async with KafkaPythonMember(cluster, "python", TOPIC, KafkaError).running() as python:
+            await until(lambda: bool(python.read), "the first record for kafka-python")
+            for _ in range(times):
+                await more_commits(recorder)
+                victim = await coordinator(admin)
+                await asyncio.to_thread(cluster.kill, victim)
+                await more_commits(recorder)
+                cluster.start(victim)
+                await cluster.wait_serving([victim])
+            await clients.finish_clients(LIMIT_S)
+            history = History(recorder.events)
+            acknowledged = {(send.partition, send.offset) for send in history.of_type(SendOp) if send.offset >= 0}
+            await until(lambda: acknowledged <= set(python.read), "all records for kafka-python")
+    verdict = judge_history(history)
+    assert verdict.result == "pass", verdict.explanation
+    assert [verdict.checks[name] for name in ("lost-commit", "overlapping-owners", "nonlinearizable")] == [0, 0, 0]
 
 
 @pytest.mark.level("ci")
-def test_nothing_committed_is_lost_when_coordinators_are_killed(own_cluster: LocalCluster) -> None:
-    kill_coordinators(own_cluster, 3)
+def test_nothing_committed_is_lost_when_coordinators_are_killed(cluster: LocalCluster) -> None:
+    asyncio.run(kill_coordinators(cluster, 3))
 
 
 @pytest.mark.timeout(1800)
-def test_nothing_committed_is_lost_when_fifty_coordinators_are_killed(own_cluster: LocalCluster) -> None:
-    kill_coordinators(own_cluster, 50)
+def test_nothing_committed_is_lost_when_fifty_coordinators_are_killed(cluster: LocalCluster) -> None:
+    asyncio.run(kill_coordinators(cluster, 50))

@@ -32,7 +32,7 @@ MOMENTS = (300, 2000, 30)
 SETTINGS = {"metadata.log.max.record.bytes.between.snapshots": "2048"}
 SEGMENT_BYTES = "65536"
 # Records per second: enough that some are always written but not yet synced.
-RATE = 2000
+RATE = 1000
 
 
 class Powered:

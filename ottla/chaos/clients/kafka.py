@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
 from ottla.chaos.clients.ports import (
-    DELIVERY_TIMEOUT_S,
     FOLLOWER_RACK,
     POLL_S,
     ClientSetup,
@@ -55,7 +54,7 @@ class KafkaWorkloadProducer:
             "enable.idempotence": setup.kind == "kafka",
             # With 2 ms, librdkafka's threads took a third of a core more at 120 records per second.
             "linger.ms": 0,
-            "delivery.timeout.ms": DELIVERY_TIMEOUT_S * 1000,
+            "delivery.timeout.ms": round(setup.delivery_timeout_s * 1000),
         }
         try:
             self._producer = Producer({**SETTINGS, **own, **setup.producer_config})

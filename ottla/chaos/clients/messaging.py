@@ -8,7 +8,7 @@ from typing import Any
 
 import grpc.aio
 
-from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup, NotSentError, as_text
+from ottla.chaos.clients.ports import ClientSetup, NotSentError, as_text
 from ottla.chaos.history import Polled
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import ClientError, plain_reason
@@ -61,7 +61,7 @@ class PublishWorkloadProducer(_MessagingClient):
         request = pb.PublishRequest(topic=self._setup.topic, partition=partition, records=[record], request_id=value)
         # The wait has its own timeout. With a common one, a long queue would leave no call enough time to succeed.
         try:
-            async with asyncio.timeout(DELIVERY_TIMEOUT_S / 2):
+            async with asyncio.timeout(self._setup.delivery_timeout_s / 2):
                 await self._calls.acquire()
         except TimeoutError:
             raise NotSentError("too many calls are in progress") from None
@@ -73,7 +73,7 @@ class PublishWorkloadProducer(_MessagingClient):
     async def _publish(self, request: pb.PublishRequest) -> int:
         last_error = "no node has responded"
         try:
-            async with asyncio.timeout(DELIVERY_TIMEOUT_S / 2):
+            async with asyncio.timeout(self._setup.delivery_timeout_s / 2):
                 while True:
                     try:
                         async with self._node() as stub:

@@ -9,7 +9,6 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
 from ottla.clock import wall_ms
 
-DELIVERY_TIMEOUT_S = 60
 POLL_S = 0.5
 FOLLOWER_RACK = "rack-2"
 """The rack of a `kafka-follower` consumer. In a cluster that the test starts, node N is in rack-N."""
@@ -42,6 +41,7 @@ class ClientSetup(NamedTuple):
     sockets: KafkaSockets | None
     producer_config: Mapping[str, str]
     timestamp_age_s: float
+    delivery_timeout_s: float = 60
 
     def timestamp_ms(self) -> int:
         """Return the timestamp for a record that is sent now."""

@@ -5,7 +5,7 @@ import random
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 
-from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
+from ottla.chaos.clients.ports import POLL_S, ClientSetup, MemberPositions, NotSentError, as_text
 from ottla.chaos.history import Polled
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError, UndeliveredError
@@ -24,7 +24,7 @@ class SdkWorkloadProducer:
             setup.bootstrap,
             acks="leader" if setup.kind.endswith("acks-1") else "all",
             idempotent=setup.kind == "grpc",
-            delivery_timeout_s=DELIVERY_TIMEOUT_S,
+            delivery_timeout_s=setup.delivery_timeout_s,
             rng=random.Random(setup.seed),
         )
         # The SDK keeps the order in which calls of `send` return.

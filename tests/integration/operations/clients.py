@@ -21,7 +21,7 @@ class Clients:
         self.load = load
         self.stopped = False
         self._admin = admin
-        self._read: set[int] = set()
+        self._read: set[str] = set()
         self._progress = asyncio.Event()
 
     async def leader(self) -> int:
@@ -50,7 +50,7 @@ class Clients:
             while not self.stopped:
                 found = await asyncio.to_thread(consumer.consume, 500, 0.2)
                 # Errors mean that no broker responds right now; librdkafka keeps retrying.
-                self._read.update(int(each.value() or b"") for each in found if not each.error())
+                self._read.update((message.value() or b"").decode() for message in found if not message.error())
                 self._progress.set()
         finally:
             await asyncio.to_thread(consumer.close)

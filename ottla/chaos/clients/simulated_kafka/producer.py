@@ -9,7 +9,7 @@ import asyncio
 from collections import deque
 from typing import Literal, NamedTuple
 
-from ottla.chaos.clients.ports import DELIVERY_TIMEOUT_S, ClientSetup
+from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.batches import MAX_IN_FLIGHT
 from ottla.client.errors import ClientError, NoBrokerError
@@ -85,7 +85,7 @@ class _BatchSender:
 
     async def send_value(self, value: str) -> int:
         loop = asyncio.get_running_loop()
-        deadline_s = loop.time() + DELIVERY_TIMEOUT_S
+        deadline_s = loop.time() + self._setup.delivery_timeout_s
         self._unsent.append(value)
         self._send_batches()
         async with self._receiving:
