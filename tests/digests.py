@@ -16,7 +16,7 @@ from ottla.lab.loop import simulate
 from tests.cluster.groups.classic.test_simulation import simulate as groups
 from tests.kraft.raft.schedules import random_acts
 from tests.kraft.raft.simulation import Simulation
-from tests.simulation.scenario import run_scenario
+from tests.simulation.chaos import random_faults, run_scenario
 
 COUNT = 100
 ENCODER = msgspec.msgpack.Encoder(order="deterministic")
@@ -37,8 +37,8 @@ def group(seed: int) -> bytes:
 
 
 def brokers(seed: int) -> bytes:
-    """The encoded outcome."""
-    return ENCODER.encode(simulate(run_scenario(seed)))
+    """Return the verdict and the trace of whole brokers under random faults."""
+    return ENCODER.encode(simulate(run_scenario(random_faults(seed, 5))))
 
 
 HISTORIES: tuple[Callable[[int], bytes], ...] = (quorum, group, brokers)

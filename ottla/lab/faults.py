@@ -1,8 +1,7 @@
 """The faults that can be injected into a cluster.
 
 `inject` returns when the fault has taken effect, `end` when the cluster has recovered from it. Both need a majority of
-nodes that can reach each other; without one there is no leader, and they return without waiting. `apply` injects a
-fault and does not wait for its effect. The schedules of simulated clusters use it (`schedules.py`).
+nodes that can reach each other; without one there is no leader, and they return without waiting.
 
 Each fault has the name that it has in chaos scenarios: `PowerCut` is `power-cut`.
 """
@@ -21,10 +20,6 @@ MAX_WAIT_S = 60.0
 class Fault(Protocol):
     """A fault that can be injected into a cluster."""
 
-    async def apply(self) -> None:
-        """Inject the fault. Raises FaultUnavailableError."""
-        ...
-
     async def inject(self) -> None:
         """Inject the fault, and wait until it has taken effect. Raises FaultUnavailableError, TimedOutError."""
         ...
@@ -41,12 +36,9 @@ class Kill:
         self._nodes = nodes
         self._victims = victims
 
-    async def apply(self) -> None:
-        await self._nodes.kill(*self._victims)
-
     async def inject(self) -> None:
         """Kill the nodes, and wait until other nodes lead their partitions."""
-        await self.apply()
+        await self._nodes.kill(*self._victims)
         await led_by_others(self._nodes, self._victims)
 
     async def end(self) -> None:
@@ -63,12 +55,9 @@ class PowerCut:
         self._nodes = nodes
         self._victims = victims or tuple(nodes.ids)
 
-    async def apply(self) -> None:
-        await self._nodes.cut_power(*self._victims)
-
     async def inject(self) -> None:
         """Cut the power."""
-        await self.apply()
+        await self._nodes.cut_power(*self._victims)
 
     async def end(self) -> None:
         """Start the nodes again, and wait until they are in sync."""
@@ -83,12 +72,9 @@ class Pause:
         self._nodes = nodes
         self._victim = victim
 
-    async def apply(self) -> None:
-        self._nodes.pause(self._victim)
-
     async def inject(self) -> None:
         """Pause the node, and wait until other nodes lead its partitions."""
-        await self.apply()
+        self._nodes.pause(self._victim)
         await led_by_others(self._nodes, [self._victim])
 
     async def end(self) -> None:
@@ -106,13 +92,10 @@ class CutLinks:
         self._links = links
         self._victims = victims
 
-    async def apply(self) -> None:
-        for link in self._links:
-            self._nodes.cut(*link)
-
     async def inject(self) -> None:
         """Cut the links."""
-        await self.apply()
+        for link in self._links:
+            self._nodes.cut(*link)
 
     async def end(self) -> None:
         """Restore the links, and wait until the victims are in sync."""
@@ -129,22 +112,8 @@ class Isolate(CutLinks):
 
     async def inject(self) -> None:
         """Cut the node off, and wait until other nodes lead its partitions."""
-        await self.apply()
+        await super().inject()
         await led_by_others(self._nodes, self._victims)
-
-
-class IsolateOutgoing(CutLinks):
-    """Cuts all links from a node. It still receives what the others send."""
-
-    def __init__(self, nodes: Nodes, victim: int) -> None:
-        super().__init__(nodes, [(victim, other) for other in nodes.ids if other != victim], victim)
-
-
-class IsolateIncoming(CutLinks):
-    """Cuts all links to a node. The others still receive what it sends."""
-
-    def __init__(self, nodes: Nodes, victim: int) -> None:
-        super().__init__(nodes, [(other, victim) for other in nodes.ids if other != victim], victim)
 
 
 class Cut(CutLinks):
@@ -152,13 +121,6 @@ class Cut(CutLinks):
 
     def __init__(self, nodes: Nodes, one: int, other: int) -> None:
         super().__init__(nodes, both_ways(one, [other]), one, other)
-
-
-class CutOneWay(CutLinks):
-    """Cuts the link from one node to another. The opposite direction stays open."""
-
-    def __init__(self, nodes: Nodes, source: int, target: int) -> None:
-        super().__init__(nodes, [(source, target)], source, target)
 
 
 class Slow:
@@ -169,12 +131,9 @@ class Slow:
         self._victim = victim
         self._by_s = by_s
 
-    async def apply(self) -> None:
-        self._add(self._by_s)
-
     async def inject(self) -> None:
         """Add the delay."""
-        await self.apply()
+        self._add(self._by_s)
 
     async def end(self) -> None:
         """Remove the delay, and wait until the node is in sync."""
@@ -193,12 +152,9 @@ class FullDisk:
         self._nodes = nodes
         self._victim = victim
 
-    async def apply(self) -> None:
-        self._nodes.fill_disk(self._victim)
-
     async def inject(self) -> None:
         """Fill the disk."""
-        await self.apply()
+        self._nodes.fill_disk(self._victim)
 
     async def end(self) -> None:
         """Free the disk, and wait until the node is in sync."""
@@ -218,12 +174,9 @@ class Intercept:
         """Return how many requests were intercepted so far."""
         return self._interception.count
 
-    async def apply(self) -> None:
-        self._nodes.intercept(self._interception)
-
     async def inject(self) -> None:
         """Start to intercept requests."""
-        await self.apply()
+        self._nodes.intercept(self._interception)
 
     async def end(self) -> None:
         """Stop intercepting requests."""

@@ -160,11 +160,13 @@ class SimNode:
             self._network.kill()
         lose()
         self.broker = None
-        if self._task is not None:
-            self._task.cancel()
-            _, lingering = await asyncio.wait([self._task], timeout=DEATH_S)
-            self.outcome()
-            self._task = None
+        if (task := self._task) is not None:
+            task.cancel()
+            _, lingering = await asyncio.wait([task], timeout=DEATH_S)
+            # The end of another fault may have started the node again.
+            if self._task is task:
+                self.outcome()
+                self._task = None
             if lingering:
                 raise StillRunningError(f"node {self.node_id} is still running after it was killed")
 

@@ -12,7 +12,6 @@ SDK = "ottla.sync"
 SIMULATOR = {
     "ottla.lab.loop",
     "ottla.lab.network",
-    "ottla.lab.schedules",
     "ottla.lab.sim_channels",
     "ottla.lab.sim_cluster",
     "ottla.lab.sim_services",
@@ -51,7 +50,5 @@ def test_only_simulations_load_the_simulator(program: str) -> None:
 
 
 def test_the_simulator_has_the_modules_that_others_must_not_load() -> None:
-    loaded = modules_after(
-        "import sys, ottla.lab.sim_channels, ottla.lab.schedules, ottla.lab.loop; print(*sys.modules)"
-    )
+    loaded = modules_after("import sys, ottla.lab.sim_channels, ottla.lab.loop; print(*sys.modules)")
     assert loaded >= SIMULATOR

@@ -14,7 +14,6 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol
@@ -28,7 +27,7 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAss
 from tests.callers import ANYBODY
 from tests.cluster.groups.classic.consumers import SUBSCRIPTION, Consumer, Request
 from tests.cluster.groups.classic.watch import Watch
-from tests.simulation.workload import call
+from tests.simulation.brokers import TOPIC, call
 
 SESSION_MS = 6_000
 READERS = "readers"

@@ -8,11 +8,10 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.workload import create_topic
+from tests.simulation.brokers import TOPIC, create_topic, leader_id
 
 
 def batch(value: bytes) -> bytes:

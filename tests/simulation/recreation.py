@@ -6,21 +6,19 @@ ids: a topic's log contains every record acknowledged under its id, and only rec
 
 import asyncio
 import random
-from collections.abc import Sequence
 from dataclasses import dataclass, field
 from uuid import UUID
 
+from ottla.chaos.scenario import ChaosScenario
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, DeleteTopics, NewTopic
-from ottla.lab.invariants.replicas import ReplicaInvariants
-from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.lab.sim_cluster import SimCluster
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
-from tests.simulation.scenario import HEAL_S, peace, settled, well, whole_log
-from tests.simulation.workload import call, leader_of
+from tests.simulation.brokers import TOPIC, call, equal_logs, leader_of
+from tests.simulation.chaos import ChaosCluster
 
 
 @dataclass
@@ -31,28 +29,17 @@ class Lives:
     acked: dict[UUID, dict[str, int]] = field(default_factory=dict)
 
 
-async def run_recreation(seed: int, faults: Sequence[ScheduledFault] | None = None, *, seconds: float = 5.0) -> int:
+async def run_recreation(scenario: ChaosScenario) -> int:
     """Run the scenario. Returns how many incarnations of the topic were written to. Raises AssertionError."""
-    cluster = SimCluster(seed, 3)
-    cluster.start_all()
-    lives = Lives()
-    stop = asyncio.Event()
-    schedule = random_faults(cluster, seconds) if faults is None else faults
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(ReplicaInvariants(cluster).run(stop))
-        churning = tasks.create_task(_churn(cluster, cluster.stream("admin"), stop))
-        for number in range(3):
-            tasks.create_task(_produce(cluster, lives, number, stop))
-        await inject_faults(cluster, schedule, seconds)
-        stop.set()
-        await well(cluster)
-        await churning
-    await peace(cluster, 1)
-    await until(lambda: settled(cluster, 1), HEAL_S, "equal replicas everywhere")
-    _check(cluster, lives)
-    for node in cluster.nodes:
-        node.check_outcome()
-    await cluster.stop()
+    chaos, lives, stop = ChaosCluster(scenario), Lives(), asyncio.Event()
+    async with chaos.running() as cluster:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(_churn(cluster, cluster.stream("admin"), stop))
+            for number in range(3):
+                tasks.create_task(_produce(cluster, lives, number, stop))
+            await chaos.inject_faults()
+            stop.set()
+        await _check(cluster, lives)
     return len(lives.acked)
 
 
@@ -118,10 +105,10 @@ async def _send(cluster: SimCluster, broker: Broker, lives: Lives, value: str) -
         lives.acked.setdefault(topic_id, {})[value] = results[0].base_offset
 
 
-def _check(cluster: SimCluster, lives: Lives) -> None:
+async def _check(cluster: SimCluster, lives: Lives) -> None:
+    (log,) = await equal_logs(cluster, 1)
     topic_id = _id(cluster.brokers()[0])
     assert topic_id is not None
-    log = dict(whole_log(cluster, 0))
     foreign = set(log.values()) - lives.sent.get(topic_id, set())
     assert not foreign, f"records of another topic of the same name: {sorted(foreign)[:5]}"
     for value, offset in lives.acked.get(topic_id, {}).items():

@@ -10,17 +10,16 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.client.batches import Delivery
-from ottla.client.channels import CHANNELS
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
-from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
-from ottla.lab.sim_channels import CLIENT, SimChannels
+from ottla.lab.sim_channels import CLIENT
 from ottla.lab.sim_cluster import SimCluster
-from tests.simulation.scenario import check_end, peace
-from tests.simulation.workload import History, create_topic
+from tests.simulation.brokers import TOPIC, create_topic, equal_logs
+from tests.simulation.chaos import ChaosCluster, random_faults
 
 PARTITIONS = 2
 PRODUCERS = 3
+SLOW_S = (0.0002, 0.12)
 SLACK_S = 3.0
 """How long after its delivery timeout a record may fail, because the producer checks only periodically."""
 
@@ -36,13 +35,11 @@ class Sent(NamedTuple):
 class SdkProducer:
     """A program that sends records with one producer after the other."""
 
-    def __init__(self, cluster: SimCluster, history: History, number: int) -> None:
+    def __init__(self, cluster: SimCluster, number: int) -> None:
         self._cluster = cluster
-        self._history = history
         self._number = number
         self._rng = cluster.stream(f"SDK producer {number}")
-        self.acked = 0
-        self.failed = 0
+        self.acked: list[Sent] = []
 
     async def run(self, stop: asyncio.Event) -> None:
         """Send until `stop` is set. Raises AssertionError for a future that never completes."""
@@ -89,22 +86,24 @@ class SdkProducer:
         return sent
 
     def _judge(self, sent: Sequence[Sent]) -> None:
-        for partition, value, delivery in sent:
-            assert delivery.done(), f"the future of {value} has not ended"
-            error = delivery.exception()
+        for record in sent:
+            assert record.delivery.done(), f"the future of {record.value} has not ended"
+            error = record.delivery.exception()
+            assert error is None or isinstance(error, ClientError), error
             if error is None:
-                self._history.note_ack(partition, value, delivery.result().offset)
-                self.acked += 1
-            else:
-                assert isinstance(error, ClientError), error
-                self.failed += 1
+                self.acked.append(record)
 
 
 async def cut_clients_off(cluster: SimCluster, stop: asyncio.Event) -> None:
-    """Cut the links between the clients and single nodes for a while, in one direction or both."""
+    """Cut the links between the clients and single nodes for a while, in one direction or both.
+
+    Meanwhile, any connection may break or be slow.
+    """
     rng = cluster.stream("ways of clients")
+    network, usual_s = cluster.network, cluster.network.delay_s
     while not stop.is_set():
         await asyncio.sleep(rng.expovariate(0.7))
+        network.break_chance, network.delay_s = rng.choice(((0, usual_s), (0.01, usual_s), (0, SLOW_S)))
         node_id = rng.choice(cluster.nodes).node_id
         ways = rng.choice(([(CLIENT, node_id)], [(node_id, CLIENT)], [(CLIENT, node_id), (node_id, CLIENT)]))
         for way in ways:
@@ -112,29 +111,33 @@ async def cut_clients_off(cluster: SimCluster, stop: asyncio.Event) -> None:
         await asyncio.sleep(rng.choice((0.1, 1.0, 4.0)) * rng.random())
         for way in ways:
             cluster.heal(*way)
+        network.break_chance, network.delay_s = 0, usual_s
 
 
-async def run_producers(
-    seed: int, faults: Sequence[ScheduledFault] | None = None, *, seconds: float = 6.0
-) -> tuple[int, int]:
-    """Run the scenario. By default, `faults` are drawn from the seed. Returns how many records were acknowledged, and
-    how many failed. Raises AssertionError for a broken guarantee.
-    """
-    cluster = SimCluster(seed, 3)
-    history = History()
-    cluster.start_all()
-    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-    CHANNELS.set(SimChannels(cluster))
-    stop = asyncio.Event()
-    schedule = random_faults(cluster, seconds) if faults is None else faults
-    producers = [SdkProducer(cluster, history, number) for number in range(PRODUCERS)]
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(cut_clients_off(cluster, stop))
-        for each in producers:
-            tasks.create_task(each.run(stop))
-        await inject_faults(cluster, schedule, seconds)
-        await peace(cluster, PARTITIONS)
-        stop.set()
-    await check_end(cluster, history, PARTITIONS)
-    await cluster.stop()
-    return sum(each.acked for each in producers), sum(each.failed for each in producers)
+async def run_producers(seed: int) -> str:
+    """Run producers under random faults. Returns the network's trace. Raises AssertionError."""
+    chaos, stop = ChaosCluster(random_faults(seed, 5)), asyncio.Event()
+    async with chaos.running() as cluster:
+        await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
+        producers = [SdkProducer(cluster, number) for number in range(PRODUCERS)]
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(cut_clients_off(cluster, stop))
+            for producer in producers:
+                tasks.create_task(producer.run(stop))
+            await chaos.inject_faults()
+            stop.set()
+        _check(await equal_logs(cluster, PARTITIONS), [record for producer in producers for record in producer.acked])
+    return cluster.network.trace
+
+
+def _check(logs: Sequence[dict[int, str]], acked: Sequence[Sent]) -> None:
+    """Unlike the checkers of chaos tests, this also requires the order of records whose delivery has timed out."""
+    assert acked
+    for partition, value, delivery in acked:
+        assert logs[partition].get(delivery.result().offset) == value, f"acknowledged {value} is lost"
+    for log in logs:
+        latest: dict[str, int] = {}
+        for value in log.values():
+            producer, number = value.split("/")
+            assert int(number) > latest.get(producer, -1), f"{value} is duplicated or out of order"
+            latest[producer] = int(number)

@@ -1,15 +1,19 @@
-"""Subscription readers, like the gRPC listener's clients: they rely on pushed updates alone."""
+"""Subscription readers, like the gRPC listener's clients: they rely on pushed updates alone.
+
+A client cannot tell a missed update from a late one, so these readers look into the broker.
+"""
 
 import asyncio
 
+from ottla.chaos.history import PollOp
+from ottla.chaos.recorder import HistoryRecorder
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.subscriptions import FetchSubscriptions, PartitionUpdate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from tests.callers import ANYBODY
-from tests.simulation.workload import History, leader_of
+from tests.simulation.brokers import TOPIC, leader_of
 
 MAX_BYTES = 4096
 QUIET_S = 0.5
@@ -19,12 +23,11 @@ LATE_S = 0.2
 
 
 class Subscriber:
-    """Reads one partition, and sometimes has no flow-control credit for a while. read: number of records read."""
+    """Reads one partition, and sometimes has no flow-control credit for a while."""
 
-    def __init__(self, cluster: SimCluster, history: History, partition: int) -> None:
-        self.read = 0
+    def __init__(self, cluster: SimCluster, recorder: HistoryRecorder, partition: int) -> None:
         self._cluster = cluster
-        self._history = history
+        self._recorder = recorder
         self._partition = partition
         self._offset = 0
         self._rng = cluster.stream(f"subscriber {partition}")
@@ -63,11 +66,12 @@ class Subscriber:
         """Whether the subscription continues."""
         if update.result.error is not None:
             return False
-        for record in decode_batches(update.result.batches):
-            if record.offset >= self._offset:
-                value = (record.value or b"").decode()
-                self._history.note_read(self._partition, record.offset, value)
-                self.read += 1
+        records = tuple(
+            (self._partition, record.offset, (record.value or b"").decode())
+            for record in decode_batches(update.result.batches)
+            if record.offset >= self._offset
+        )
+        self._recorder.record(PollOp(self._recorder.now(), "subscriber", records))
         self._offset = max(self._offset, update.result.next_offset)
         return True
 

@@ -6,12 +6,10 @@ import pytest
 
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.seeds import seeds
-from tests.simulation.scenario import peace
-from tests.simulation.workload import create_topic, leader_of, produce_once
+from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
 
 PARTITIONS = 4
 RECORDS = 60
@@ -53,7 +51,7 @@ def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) ->
         cluster = SimCluster(seed)
         cluster.start_all()
         await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-        await peace(cluster, PARTITIONS)
+        await until_in_sync(cluster, PARTITIONS)
         for partition in range(PARTITIONS):
             await until(lambda at=partition: _is_led(cluster, at), 10, "a leader that serves")
         housekeeping = asyncio.create_task(_run_housekeeping(cluster))

@@ -10,12 +10,11 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
-from tests.simulation.workload import create_topic
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -6,12 +6,11 @@ from ottla.cluster.metrics.cluster_facts import ClusterFacts, GroupLag
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC, create_topic, leader_of
 from tests.simulation.groups import commit, create_offsets_topic, serving
-from tests.simulation.workload import create_topic, leader_of
 
 
 async def write(cluster: SimCluster, partition: int, records: int) -> Broker:

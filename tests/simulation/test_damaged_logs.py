@@ -7,10 +7,10 @@ import pytest
 from ottla.cluster.replication.damaged_replicas import AGAIN_S
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimNode, until
 from ottla.storage.errors import LogDamagedError
 from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC, leader_id
 from tests.simulation.one_partition import leading, produce, start
 from tests.storage.batches import state_of
 

@@ -5,147 +5,95 @@ from collections.abc import Awaitable
 
 import pytest
 
+from ottla.chaos.scenario import FaultRule
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL, ACKS_LEADER, PartitionBatches, ProduceService
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.faults import Cut, CutOneWay, FullDisk, Isolate, IsolateIncoming, IsolateOutgoing, Kill, PowerCut
+from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import (
-    CONTROLLER,
-    LEADER,
-    TOPIC,
-    BreakingConnections,
-    FailingDisk,
-    FailingLogs,
-    FreeDisks,
-    HealAll,
-    Restart,
-    ScheduledFault,
-    SimClusterFault,
-    SlowDisk,
-    SlowNetwork,
-    StartAll,
-    leader_id,
-)
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC, create_topic, leader_id
+from tests.simulation.chaos import run_scenario, scheduled
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
-from tests.simulation.scenario import run_scenario
-from tests.simulation.workload import create_topic
 
 SEEDS = range(3)
 # More entries than the quorum keeps behind a snapshot for lagging nodes (RaftConfig.trailing_entries).
 CHANGES = 1100
-TOPICS = 10
+LEADER, FOLLOWER, CONTROLLER = "leader:0", "follower:0", "controller"
 
 
-class MoreTopics(SimClusterFault):
-    """Creates TOPICS more topics through the broker with the newest metadata, which is not cut off."""
-
-    async def apply(self) -> None:
-        broker = max(self._cluster.brokers(), key=lambda each: each.image.offset)
-        topics = tuple(
-            NewTopic(name=f"more-{number}", partitions=1, replication_factor=self._cluster.size)
-            for number in range(TOPICS)
-        )
-        await broker.admin.change(ANYBODY, CreateTopics(topics=topics), 5.0)
+def fault(kind: str, role: str, begins_s: float, ends_s: float | None = None, amount: float | None = None) -> FaultRule:
+    """Return a fault of the node that has the role at its beginning. By default, it ends at once."""
+    return FaultRule((kind,), (role,), ends_s - begins_s if ends_s else 0.001, begins_s, amount=amount)
 
 
-def rolls(seconds: float) -> list[ScheduledFault]:
-    return [ScheduledFault(at_s, Restart, 1 + index % 3) for index, at_s in enumerate(range(1, int(seconds), 2))]
+def restarts(count: int) -> list[FaultRule]:
+    return [fault("restart", f"node:{1 + index % 3}", 1 + 2 * index) for index in range(count)]
 
 
 SCHEDULES = {
-    "the leader is cut from the controller, not from its followers": [
-        ScheduledFault(0.5, Cut, LEADER, CONTROLLER),
-        ScheduledFault(3.5, HealAll),
-    ],
-    "the leader is not heard": [ScheduledFault(0.5, IsolateOutgoing, LEADER), ScheduledFault(3.5, HealAll)],
-    "the leader hears nothing": [ScheduledFault(0.5, IsolateIncoming, LEADER), ScheduledFault(3.5, HealAll)],
-    "the controller is not heard": [ScheduledFault(0.5, IsolateOutgoing, CONTROLLER), ScheduledFault(3.5, HealAll)],
+    "the leader is cut from the controller, not from its followers": [fault("cut-from-leader", CONTROLLER, 0.5, 3.5)],
+    "the leader is not heard": [fault("isolate-outgoing", LEADER, 0.5, 3.5)],
+    "the leader hears nothing": [fault("isolate-incoming", LEADER, 0.5, 3.5)],
+    "the controller is not heard": [fault("isolate-outgoing", CONTROLLER, 0.5, 3.5)],
     "one way to the leader is cut, then it loses power": [
-        ScheduledFault(0.5, CutOneWay, 1, LEADER),
-        ScheduledFault(1.5, PowerCut, LEADER),
-        ScheduledFault(3.0, HealAll),
-        ScheduledFault(3.1, StartAll),
+        fault("cut-one-way-to-leader", FOLLOWER, 0.5, 3.0),
+        fault("power-cut", LEADER, 1.5, 3.1),
     ],
-    "every node loses power, again and again": [
-        ScheduledFault(0.4 + 0.7 * index, kind) for index in range(6) for kind in (PowerCut, StartAll)
-    ],
+    "every node loses power, again and again": [fault("power-cut", "all", 0.4 + 0.7 * index) for index in range(6)],
     "the leader dies, the next leader dies (KIP-279)": [
-        ScheduledFault(0.5, Kill, LEADER),
-        ScheduledFault(1.0, StartAll),
-        ScheduledFault(1.1, PowerCut, LEADER),
-        ScheduledFault(1.6, StartAll),
-        ScheduledFault(1.7, PowerCut, LEADER),
-        ScheduledFault(2.4, StartAll),
+        fault("kill", LEADER, 0.5, 1.0),
+        fault("power-cut", LEADER, 1.1, 1.6),
+        fault("power-cut", LEADER, 1.7, 2.4),
     ],
     "the last one standing loses power (KIP-966)": [
-        ScheduledFault(0.5, PowerCut, 1),
-        ScheduledFault(1.0, PowerCut, 2),
-        ScheduledFault(2.0, PowerCut, 3),
-        ScheduledFault(2.1, StartAll),
+        fault("power-cut", "node:1", 0.5, 2.1),
+        fault("power-cut", "node:2", 1.0, 2.1),
+        fault("power-cut", "node:3", 2.0, 2.1),
     ],
-    "controller and leader die together": [
-        ScheduledFault(0.5, PowerCut, LEADER),
-        ScheduledFault(0.5, PowerCut, CONTROLLER),
-        ScheduledFault(2.0, StartAll),
-    ],
-    "the leader's disk dies (S1)": [ScheduledFault(0.5, FailingDisk, LEADER)],
-    "the leader's partition logs cannot be synced (S1, KAFKA-10778)": [ScheduledFault(0.5, FailingLogs, LEADER)],
+    "controller and leader die together": [fault("power-cut", role, 0.5, 2.0) for role in (LEADER, CONTROLLER)],
+    "the leader's disk dies (S1)": [fault("lost-syncs", LEADER, 0.5, 5.0)],
+    "the leader's partition logs cannot be synced (S1, KAFKA-10778)": [fault("lost-log-syncs", LEADER, 0.5, 5.0)],
     "a follower's partition logs cannot be synced, then the leader dies": [
-        ScheduledFault(0.5, FailingLogs, 1),
-        ScheduledFault(1.5, PowerCut, LEADER),
-        ScheduledFault(2.5, StartAll),
+        fault("lost-log-syncs", FOLLOWER, 0.5, 5.0),
+        fault("power-cut", LEADER, 1.5, 2.5),
     ],
-    "the leader's disk is full, then there is room again (S7)": [
-        ScheduledFault(0.5, FullDisk, LEADER),
-        ScheduledFault(3.0, FreeDisks),
-    ],
+    "the leader's disk is full, then there is room again (S7)": [fault("full-disk", LEADER, 0.5, 3.0)],
     "a follower's disk is full, then the leader dies (S7)": [
-        ScheduledFault(0.5, FullDisk, 1),
-        ScheduledFault(0.6, FullDisk, 2),
-        ScheduledFault(1.5, PowerCut, LEADER),
-        ScheduledFault(2.5, StartAll),
-        ScheduledFault(3.0, FreeDisks),
+        fault("full-disk", "node:1", 0.5, 3.0),
+        fault("full-disk", "node:2", 0.6, 3.0),
+        fault("power-cut", LEADER, 1.5, 2.5),
     ],
-    "all disks are full (S7)": [
-        *(ScheduledFault(0.5, FullDisk, node) for node in (1, 2, 3)),
-        ScheduledFault(3.0, FreeDisks),
-    ],
+    "all disks are full (S7)": [fault("full-disk", "all", 0.5, 3.0)],
     "a deposed leader comes back, and its slow disk has new topics to make": [
-        ScheduledFault(0.4, SlowDisk, LEADER),
-        ScheduledFault(0.5, Isolate, LEADER),
-        ScheduledFault(3.5, MoreTopics),
-        ScheduledFault(3.6, HealAll),
-        ScheduledFault(4.8, FreeDisks),
+        fault("slow-disk", LEADER, 0.4, 4.8, amount=0.1),
+        fault("isolate", LEADER, 0.5, 3.6),
+        fault("more-topics", CONTROLLER, 3.5),
     ],
-    "no node hears another, and the same leads again afterwards": [
-        ScheduledFault(0.5, Isolate, 1),
-        ScheduledFault(0.5, Isolate, 2),
-        ScheduledFault(3.5, HealAll),
-    ],
-    "rolling restarts": rolls(8),
+    "no node hears another, and the same leads again afterwards": [fault("isolate", "all", 0.5, 3.5)],
+    "rolling restarts": restarts(4),
     "everything is slow while leaders move": [
-        ScheduledFault(0.1, SlowNetwork),
-        ScheduledFault(0.8, PowerCut, LEADER),
-        ScheduledFault(1.6, StartAll),
-        ScheduledFault(2.6, Kill, LEADER),
-        ScheduledFault(3.2, StartAll),
-        ScheduledFault(4.2, PowerCut, LEADER),
+        fault("slow", "all", 0.1, 5.0, amount=0.06),
+        fault("power-cut", LEADER, 0.8, 1.6),
+        fault("kill", LEADER, 2.6, 3.2),
+        fault("power-cut", LEADER, 4.2, 5.0),
     ],
-    "connections break while leaders move": [ScheduledFault(0.1, BreakingConnections), *rolls(6)],
+    "connections break while leaders move": [fault("breaking-connections", "all", 0.1, 5.0, amount=0.01), *restarts(3)],
 }
 
 
 @pytest.mark.level("ci")
 @pytest.mark.parametrize("name", SCHEDULES)
 def test_schedule(name: str) -> None:
+    """A verdict is `pass` only if each fault had an observable effect."""
+    rules = SCHEDULES[name]
+    seconds = max((rule.at or 0) + rule.seconds for rule in rules) + 0.5
     for seed in SEEDS:
-        outcome = simulate(run_scenario(seed, SCHEDULES[name], seconds=5.0))
-        assert outcome.acked > 0, seed
+        verdict, _ = simulate(run_scenario(scheduled(seed, seconds, rules)))
+        assert verdict.result == "pass", f"seed {seed}: {verdict.explanation}"
+        assert [(injected.kind,) for injected in verdict.faults] == [rule.kinds for rule in rules], f"seed {seed}"
 
 
 def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
@@ -197,7 +145,7 @@ def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
         old = cluster.node(old_id).broker
         assert old is not None
         await produce(old, ACKS_ALL, 1.0)
-        await Isolate(cluster, old_id).apply()
+        await CutLinks(cluster, both_ways(old_id, cluster.ids)).inject()
         cut_s = loop.time()
         async with asyncio.TaskGroup() as tasks:
             producing = tasks.create_task(_error_of(produce(old, ACKS_ALL, 30.0)))

@@ -13,13 +13,11 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from tests.callers import ANYBODY
 from tests.seeds import seeds
 from tests.simulation import one_partition
-from tests.simulation.scenario import check_end, peace
-from tests.simulation.workload import History, create_topic, produce
+from tests.simulation.brokers import TOPIC, create_topic, equal_logs, sdk_load, until_in_sync
 
 Work = Callable[[SimCluster], Awaitable[None]]
 
@@ -168,7 +166,7 @@ def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes(seed: int, lo
     """KIP-853: the voter is removed, added again, and given a vote. No acknowledged record is lost."""
 
     async def work(cluster: SimCluster) -> None:
-        history, stop = History(), asyncio.Event()
+        load, stop = sdk_load(cluster), asyncio.Event()
         await cluster.found()
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
         changes: list[tuple[int, ...]] = []
@@ -182,19 +180,18 @@ def test_a_voter_that_lost_its_folder_is_replaced_in_three_changes(seed: int, lo
                             changes.append(voters)
                 await asyncio.sleep(0.002)
 
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(produce(cluster, history, 0, "p1", stop))
+        async with load.running(), asyncio.TaskGroup() as tasks:
             tasks.create_task(watch())
             await asyncio.sleep(0.5)
             await cluster.node(lost).lose_folder()
             cluster.node(lost).start()
             await until(cluster.is_whole, MENDED_S, "a new vote for the lost folder")
-            await peace(cluster, 1)
+            await until_in_sync(cluster, 1)
             stop.set()
         rest = tuple(sorted({1, 2, 3} - {lost}))
         assert changes == [(1, 2, 3), rest, (1, 2, 3)]
-        await check_end(cluster, history, 1)
-        assert history.acked
+        await load.check()
+        await equal_logs(cluster, 1)
 
     _run(work, seed)
 
@@ -335,13 +332,11 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
     """This also holds if the abandoned voters come back and could form a majority of their own."""
 
     async def work(cluster: SimCluster) -> None:
-        history, stop = History(), asyncio.Event()
+        load = sdk_load(cluster)
         await cluster.found()
         await create_topic(cluster, cluster.stream("admin"), 1, min_isr=1)
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(produce(cluster, history, 0, "p1", stop))
+        async with load.running():
             await asyncio.sleep(1)
-            stop.set()
         founded = _clusters(cluster)
         survivor = cluster.node(3)
         epochs = _broker(survivor).image.partition(TOPIC, 0)
@@ -368,7 +363,7 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
         found = _broker(survivor).image.partition(TOPIC, 0)
         assert found is not None
         assert found.leader_epoch >= epochs.leader_epoch + LEADER_EPOCHS
-        await check_end(cluster, history, 1)
-        assert history.acked
+        await load.check()
+        await equal_logs(cluster, 1)
 
     _run(work)

@@ -9,11 +9,11 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.storage.errors import DiskFullError
 from tests.callers import ANYBODY
 from tests.simulation import one_partition
+from tests.simulation.brokers import TOPIC, leader_id
 from tests.simulation.one_partition import leading, new_isr, produce, retain
 
 

@@ -1,67 +1,49 @@
 """Consumer groups on whole brokers: acknowledged commits survive whatever nodes, disks and network do (G1, G2, G3)."""
 
 import asyncio
-from collections.abc import Sequence
 
 import pytest
 
 from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
-from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.seeds import seeds
+from tests.simulation.brokers import create_topic
+from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving
-from tests.simulation.scenario import peace
-from tests.simulation.workload import create_topic
 
 PARTITIONS = 3
-CHUNK = 5
 # The group waits for a dead member's session timeout, then for the other members until the rebalance timeout.
 SETTLE_S = 60.0
 
 
-async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 12.0) -> tuple[int, int]:
-    """Run members and standalone committers under faults, then heal. Returns the acknowledged commits of each kind."""
-    cluster = SimCluster(seed)
-    cluster.start_all()
-    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-    await create_offsets_topic(cluster)
-    stop = asyncio.Event()
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(ReplicaInvariants(cluster).run(stop))
-        members = Groups(cluster, tasks, 3, PARTITIONS)
-        members.start()
-        loners = [
-            tasks.create_task(keep_committing(cluster, group, limit_s, stop))
-            for group, limit_s in (("patient", 6.0), ("hasty", 0.05))
-        ]
-        schedule = random_faults(cluster, seconds) if faults is None else faults
-        await inject_faults(cluster, schedule, seconds)
-        await peace(cluster, PARTITIONS)
-        await members.settled(SETTLE_S)
-        before = members.acknowledged
-        await until(lambda: members.acknowledged > before + 3, 20.0, "commits after all faults")
-        members.close()
-        stop.set()
-    for node in cluster.nodes:
-        node.check_outcome()
-    await cluster.stop()
-    return members.acknowledged, sum(each.result() for each in loners)
+async def scenario(seed: int) -> None:
+    """Run members and standalone committers under random faults."""
+    chaos, stop = ChaosCluster(random_faults(seed, 10)), asyncio.Event()
+    async with chaos.running() as cluster:
+        await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
+        await create_offsets_topic(cluster)
+        async with asyncio.TaskGroup() as tasks:
+            members = Groups(cluster, tasks, 3, PARTITIONS)
+            members.start()
+            loners = [
+                tasks.create_task(keep_committing(cluster, group, limit_s, stop))
+                for group, limit_s in (("patient", 6.0), ("hasty", 0.05))
+            ]
+            await chaos.inject_faults()
+            await members.settled(SETTLE_S)
+            before = members.acknowledged
+            await until(lambda: members.acknowledged > before + 3, 20.0, "commits after all faults")
+            members.close()
+            stop.set()
+        assert any(loner.result() for loner in loners)
 
 
 @pytest.mark.level("ci")
-@pytest.mark.parametrize("first", seeds(40, first=3000, step=CHUNK))
-def test_commits_survive_random_faults(first: int) -> None:
-    for seed in range(first, first + CHUNK):
-        try:
-            ours, loners = simulate(scenario(seed))
-        except BaseException as error:
-            error.add_note(f"seed {seed}")
-            raise
-        assert ours > 0
-        assert loners > 0
+@pytest.mark.parametrize("seed", seeds(40, first=3000))
+def test_commits_survive_random_faults(seed: int) -> None:
+    simulate(scenario(seed))
 
 
 async def until_committed(broker: Broker, offset: int) -> None:

@@ -18,10 +18,10 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
 from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC
 
 BEHIND_S = 0.2
 JOIN_S = 5.0

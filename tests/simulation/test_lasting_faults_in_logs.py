@@ -12,8 +12,8 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
 from ottla.lab.loop import SimLoop, simulate
-from ottla.lab.schedules import leader_id
 from ottla.lab.sim_cluster import SimCluster
+from tests.simulation.brokers import leader_id
 from tests.simulation.one_partition import produce, start
 
 SECONDS = 30

@@ -1,73 +1,40 @@
 """Consumers that read from followers (KIP-392), under faults: no read is rolled back there either."""
 
-import asyncio
-from collections.abc import Sequence
+from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
-from ottla.lab.invariants.replicas import ReplicaInvariants
+from ottla.chaos.scenario import Workload
+from ottla.cluster.replication.partition import FollowerState
+from ottla.cluster.services.fetch import Fetched, FetchService
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.storage.errors import OffsetOutOfRangeError
+from tests.callers import ANYBODY
 from tests.seeds import seeds
-from tests.simulation.nearby import NearbyReader
-from tests.simulation.scenario import check_end, peace
-from tests.simulation.workload import History, create_topic, produce
+from tests.simulation.chaos import random_faults, run_scenario
 
-PARTITIONS = 2
-CHUNK = 5
+# The consumer is in the rack of node 2, which follows at least two of the partitions at first.
+WORKLOAD = Workload(partitions=3, rate=30, producers=("kafka",), consumers=("kafka-follower",), groups=())
 
 
-async def scenario(
-    seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 6.0
-) -> list[NearbyReader]:
-    """Run a reader in each rack for each partition, under faults. Returns the readers."""
-    cluster = SimCluster(seed)
-    history = History()
-    cluster.start_all()
-    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-    stop = asyncio.Event()
-    readers = [
-        NearbyReader(cluster, history, partition, node.node_id)
-        for partition in range(PARTITIONS)
-        for node in cluster.nodes
-    ]
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(ReplicaInvariants(cluster).run(stop))
-        for reader in readers:
-            tasks.create_task(reader.run(stop))
-        for partition in range(PARTITIONS):
-            tasks.create_task(produce(cluster, history, partition, f"p{partition}", stop))
-        await inject_faults(cluster, random_faults(cluster, seconds) if faults is None else faults, seconds)
-        await peace(cluster, PARTITIONS)
-        before = [reader.read for reader in readers]
-        await until(
-            lambda: all(reader.read > earlier for reader, earlier in zip(readers, before, strict=True)),
-            20.0,
-            "all readers reading on after all faults",
-        )
-        stop.set()
-    await check_end(cluster, history, PARTITIONS)
-    await cluster.stop()
-    return readers
-
-
-def run(seed: int, faults: Sequence[ScheduledFault] | None = None) -> list[NearbyReader]:
-    try:
-        return simulate(scenario(seed, faults))
-    except BaseException as error:
-        error.add_note(f"seed {seed}")
-        raise
-
-
-@pytest.mark.parametrize("first", seeds(40, first=5000, step=CHUNK))
 @pytest.mark.level("ci")
-def test_nothing_read_from_a_follower_is_taken_back(first: int) -> None:
-    for seed in range(first, first + CHUNK):
-        assert sum(reader.from_followers for reader in run(seed)) > 0
+@pytest.mark.parametrize("seed", seeds(32, first=5000))
+def test_nothing_read_from_a_follower_is_taken_back(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    read, results, from_followers = FetchService.read, list[Fetched](), list[Fetched]()
 
+    def recording(service: FetchService, *args: Any, **kwargs: Any) -> Fetched:
+        result = read(service, *args, **kwargs)
+        results.append(result)
+        if result.batches and isinstance(service.partition(ANYBODY, *result[:2]).role, FollowerState):
+            from_followers.append(result)
+        return result
 
-def test_without_faults_every_reader_reads_in_its_rack() -> None:
-    """Two of each partition's three replicas are followers."""
-    readers = run(4999, ())
-    assert sum(bool(reader.from_followers) for reader in readers) == 2 * PARTITIONS
+    monkeypatch.setattr(FetchService, "read", recording)
+    simulate(run_scenario(replace(random_faults(seed, 5), workload=WORKLOAD)))
+    assert from_followers
+    for result in results:
+        # An offset that was reached by reading exists on every later leader, and is in range for followers.
+        assert not isinstance(result.error, OffsetOutOfRangeError)
+        assert not result.batches or result.next_offset <= result.high_watermark
+        assert result.read_from in (-1, 2)

@@ -7,10 +7,9 @@ import pytest
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.workload import create_topic
+from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.storage.batches import batch
 
 MONTH_MS = 30 * 86_400_000

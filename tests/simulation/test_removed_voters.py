@@ -9,14 +9,12 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
-from ottla.lab.invariants.replicas import ReplicaInvariants
+from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, leader_id
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
 from tests.seeds import seeds
-from tests.simulation.scenario import check_end, peace
-from tests.simulation.workload import History, create_topic, produce
+from tests.simulation.brokers import TOPIC, create_topic, equal_logs, leader_id, sdk_load, until_in_sync
 
 SEEDS = seeds(6)
 # Enough changes that the absent node needs a snapshot to catch up (RaftConfig.trailing_entries).
@@ -57,13 +55,11 @@ async def _change_much(broker: Broker) -> None:
 
 async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -> None:
     cluster = SimCluster(seed, 3, metadata_log_max_record_bytes_between_snapshots=1024)
-    history, stop = History(), asyncio.Event()
+    load, invariants = sdk_load(cluster), InvariantWatch(cluster, ())
     cluster.start_all()
     await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
-    async with asyncio.TaskGroup() as tasks:
-        tasks.create_task(ReplicaInvariants(cluster).run(stop))
-        for number in (1, 2):
-            tasks.create_task(produce(cluster, history, 0, f"p{number}", stop))
+    async with load.running(), asyncio.TaskGroup() as tasks:
+        watching = tasks.create_task(invariants.run())
         await until(lambda: leader_id(cluster) is not None, 10, "a leader of the partition")
         leads = (await _at_leader(cluster)).node_id
         gone = leads if leader_goes else leads % 3 + 1
@@ -81,10 +77,10 @@ async def _come_back(seed: int, *, leader_goes: bool, behind_a_snapshot: bool) -
         await leader.quorum.add(gone)
         await until(lambda: _voters(leader) == {1, 2, 3}, 10, "three voters")
         assert leader.driver.node.term == term, "the node that came back disturbed the others"
-        await peace(cluster, 1)
-        stop.set()
-    await check_end(cluster, history, 1)
-    assert history.acked
+        await until_in_sync(cluster, 1)
+        watching.cancel()
+    await load.check()
+    await equal_logs(cluster, 1)
     for broker in cluster.brokers():
         assert _voters(broker) == {1, 2, 3}
     await cluster.stop()

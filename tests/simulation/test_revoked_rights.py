@@ -12,11 +12,10 @@ from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Acl, Operation, ResourceKind
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster
 from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import allow, deny
-from tests.simulation.workload import call, create_topic
+from tests.simulation.brokers import TOPIC, call, create_topic
 
 SESSION_S = 1.3
 ROUNDS = 6

@@ -16,12 +16,12 @@ from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced
 from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.batch import parse_header
 from ottla.storage.errors import BatchTooLargeError
 from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC
 from tests.simulation.one_partition import leading, produce, start
 from tests.storage.batches import values_of
 

@@ -17,9 +17,9 @@ from ottla.kraft.metadata.requests import (
     Reassignment,
 )
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC
 from tests.storage.batches import batch
 
 RATE = 100_000

@@ -19,11 +19,18 @@ POLL_S = 0.1
 
 
 class Nemesis:
-    """Starts faults in the order of the plan. A node has one fault at a time."""
+    """Starts faults in the order of the plan. Without `stacks_faults`, a node has one fault at a time."""
 
     def __init__(
-        self, scenario: ChaosScenario, target: ChaosTarget, observer: ClusterObserver, recorder: HistoryRecorder
+        self,
+        scenario: ChaosScenario,
+        target: ChaosTarget,
+        observer: ClusterObserver,
+        recorder: HistoryRecorder,
+        *,
+        stacks_faults: bool = False,
     ) -> None:
+        self._stacks_faults = stacks_faults
         self._scenario = scenario
         self._recovery_s = scenario.guarantees.recovery_seconds
         self._target = target
@@ -104,7 +111,7 @@ class Nemesis:
         deadline = self._recorder.now() + self._recovery_s
         while self._recorder.now() < deadline:
             nodes = await self._observer.nodes_with_role(role, rng)
-            if nodes and self._observer.faulty.keys().isdisjoint(nodes):
+            if nodes and (self._stacks_faults or self._observer.faulty.keys().isdisjoint(nodes)):
                 return nodes
             if self._observer.faulty:
                 deadline = self._recorder.now() + self._recovery_s
@@ -124,7 +131,7 @@ class Nemesis:
         finally:
             recorder.record(FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence))
             for node in injection.nodes:
-                del self._observer.faulty[node]
+                self._observer.faulty.pop(node, None)
 
     async def _wait_for_active(self) -> None:
         if self._active:

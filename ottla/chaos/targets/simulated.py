@@ -148,7 +148,8 @@ class SimulatedTarget:
                 while isinstance(error, BaseExceptionGroup):
                     error = error.exceptions[0]
                 log.error("a node has ended", node=node.node_id, error=str(error))
-                if node.node_id not in self.damaged or not isinstance(error, OttlaError | OSError):
+                has_bad_disk = node.node_id in self.damaged or node.disk.failing is not None
+                if not has_bad_disk or not isinstance(error, OttlaError | OSError):
                     self._crashes.append(f"node {node.node_id} ended with {error!r}")
 
     def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:

@@ -6,7 +6,6 @@ has all committed batches on its disk. A wrong ISR lasts only milliseconds, so i
 With flush.policy=os a crash may lose committed batches, so these rules do not apply to such partitions.
 """
 
-import asyncio
 from collections.abc import Collection
 
 from ottla.cluster.node.broker import Broker
@@ -18,9 +17,6 @@ from ottla.lab.invariants.storage import check_storage
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers, iter_validated
 from ottla.storage.errors import LogDamagedError
-
-ROLES_EVERY_S = 0.004
-ROUNDS_A_LOG_CHECK = 5
 
 
 class ReplicaInvariants:
@@ -39,16 +35,6 @@ class ReplicaInvariants:
         # (the highest high watermark of any replica so far, the leader epoch of the record before it)
         self._committed: dict[TopicIdPartition, tuple[int, int]] = {}
         self._image = EMPTY_IMAGE
-
-    async def run(self, stop: asyncio.Event) -> None:
-        """Check the invariants periodically until `stop` is set. Raises AssertionError."""
-        rounds = 0
-        while not stop.is_set():
-            self.check_roles()
-            if rounds % ROUNDS_A_LOG_CHECK == 0:
-                self.check_logs()
-            rounds += 1
-            await asyncio.sleep(ROLES_EVERY_S)
 
     def check_roles(self) -> None:
         """Check that every replica that may be elected has all committed records (KIP-903). Raises AssertionError."""

@@ -17,10 +17,9 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
 from ottla.kraft.raft.ready import Role
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, controller_id, leader_id
 from ottla.lab.sim_cluster import SYNC_SECONDS, SimCluster, until
 from tests.callers import ANYBODY
-from tests.simulation.workload import create_topic
+from tests.simulation.brokers import TOPIC, controller_id, create_topic, leader_id
 from tests.storage.batches import batch
 
 Work = Callable[[SimCluster], Awaitable[None]]

@@ -5,23 +5,10 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
-from ottla.lab.faults import (
-    Cut,
-    CutOneWay,
-    Fault,
-    FullDisk,
-    Isolate,
-    IsolateIncoming,
-    IsolateOutgoing,
-    Kill,
-    Pause,
-    PowerCut,
-    Slow,
-    in_sync,
-)
+from ottla.lab.faults import Cut, Fault, FullDisk, Isolate, Kill, Pause, PowerCut, Slow, in_sync
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import leader_id
 from ottla.lab.sim_cluster import SimCluster
+from tests.simulation.brokers import leader_id
 from tests.simulation.one_partition import start
 
 REPLACED = {"Kill": Kill, "Isolate": Isolate, "Pause": Pause}
@@ -29,9 +16,6 @@ FAULTS: dict[str, Callable[[SimCluster, int], Fault]] = {
     **REPLACED,
     "PowerCut": PowerCut,
     "Cut": lambda cluster, victim: Cut(cluster, victim, victim % 3 + 1),
-    "CutOneWay": lambda cluster, victim: CutOneWay(cluster, victim, victim % 3 + 1),
-    "IsolateOutgoing": IsolateOutgoing,
-    "IsolateIncoming": IsolateIncoming,
     "Slow": lambda cluster, victim: Slow(cluster, victim, 0.05),
     "FullDisk": FullDisk,
 }
@@ -78,8 +62,8 @@ def test_others_lead_when_a_fault_of_the_leader_has_begun(name: str) -> None:
 def test_two_cuts_of_one_way_are_healed_one_by_one() -> None:
     async def inject_faults(cluster: SimCluster, leader: int) -> None:
         isolated, cut = Isolate(cluster, leader), Cut(cluster, leader, leader % 3 + 1)
-        await cut.apply()
-        await isolated.apply()
+        await cut.inject()
+        await isolated.inject()
         await isolated.end()
         assert leader not in cluster.without_faults
         await cut.end()

@@ -20,12 +20,11 @@ from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
-from tests.simulation.workload import call
+from tests.simulation.brokers import TOPIC, call
 
 GROUP = "workers"
 PUBLISH_S = 4.0

@@ -17,13 +17,12 @@ from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
-from tests.simulation.workload import call
+from tests.simulation.brokers import TOPIC, call
 
 CALL_S = 2.0
 IN_ORDER = 3

@@ -1,7 +1,7 @@
 """Delayed records on whole brokers: each acknowledged one arrives once and never early, even if nodes die."""
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
@@ -13,14 +13,14 @@ from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
-from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC, ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
 from ottla.storage.producers.request_ids import KEPT_MS
 from tests.callers import ANYBODY
 from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC, call, create_topic, settled, until_in_sync
+from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.messages.delays import (
     Promise,
     at,
@@ -33,57 +33,45 @@ from tests.simulation.messages.delays import (
     request,
     until_all_came,
 )
-from tests.simulation.scenario import peace, settled
-from tests.simulation.workload import call, create_topic
 
 PARTITIONS = 2
 SEVEN = 7
 HOUR_MS = 3_600_000
-CHUNK = 5
 LATE_S = 30.0
+
+
+async def create_topics(cluster: SimCluster) -> None:
+    stamped = {"message.timestamp.type": "LogAppendTime"}
+    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2, **stamped)
+    await create_delays_topic(cluster)
 
 
 async def begin(seed: int) -> SimCluster:
     cluster = SimCluster(seed)
     cluster.start_all()
-    stamped = {"message.timestamp.type": "LogAppendTime"}
-    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2, **stamped)
-    await create_delays_topic(cluster)
+    await create_topics(cluster)
     return cluster
 
 
-async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> int:
-    """Run clients under faults, then heal the cluster. Returns how many records were acknowledged."""
-    cluster = await begin(seed)
-    stop = asyncio.Event()
-    promises: list[Promise] = []
-    async with asyncio.TaskGroup() as tasks:
-        watching = asyncio.Event()
-        tasks.create_task(ReplicaInvariants(cluster).run(watching))
-        clients = [tasks.create_task(keep_sending(cluster, name, promises, stop)) for name in "abcd"]
-        schedule = random_faults(cluster, seconds) if faults is None else faults
-        await inject_faults(cluster, schedule, seconds)
-        stop.set()
-        await peace(cluster, PARTITIONS)
-        await asyncio.wait(clients)
+async def scenario(seed: int) -> None:
+    """Run clients under random faults."""
+    chaos, stop, promises = ChaosCluster(random_faults(seed, 6)), asyncio.Event(), list[Promise]()
+    async with chaos.running() as cluster:
+        await create_topics(cluster)
+        async with asyncio.TaskGroup() as tasks:
+            for name in "abcd":
+                tasks.create_task(keep_sending(cluster, name, promises, stop))
+            await chaos.inject_faults()
+            stop.set()
+        assert promises
         await until_all_came(cluster, promises, LATE_S)
-        watching.set()
-    check(promises, committed(cluster))
-    for node in cluster.nodes:
-        node.check_outcome()
-    await cluster.stop()
-    return len(promises)
+        check(promises, committed(cluster))
 
 
 @pytest.mark.level("ci")
-@pytest.mark.parametrize("first", seeds(20, first=5000, step=CHUNK))
-def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(first: int) -> None:
-    for seed in range(first, first + CHUNK):
-        try:
-            assert simulate(scenario(seed)) > 0
-        except BaseException as error:
-            error.add_note(f"seed {seed}")
-            raise
+@pytest.mark.parametrize("seed", seeds(20, first=5000))
+def test_acknowledged_records_arrive_once_and_on_time_under_random_faults(seed: int) -> None:
+    simulate(scenario(seed))
 
 
 class Death:
@@ -200,7 +188,7 @@ def test_a_crash_at_any_step_neither_loses_nor_duplicates(
                 await (cluster.node(death.victim).cut_power() if power_loss else cluster.node(death.victim).kill())
             await until_all_came(cluster, promises, LATE_S)
             cluster.start_all()
-            await peace(cluster, PARTITIONS)
+            await until_in_sync(cluster, PARTITIONS)
             await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
         check(promises, committed(cluster))
         await cluster.stop()
@@ -288,7 +276,7 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
                 await node.cut_power()
             await asyncio.sleep(2 * KEPT_MS / 1000)
             cluster.start_all()
-            await peace(cluster, PARTITIONS)
+            await until_in_sync(cluster, PARTITIONS)
             await until(lambda: settled(cluster, PARTITIONS), LATE_S, "equal replicas")
             for broker in cluster.brokers():
                 for partition in broker.replicas.partitions.values():

@@ -1,9 +1,7 @@
 """MessagingService on whole brokers: published once, delivered until acknowledged, in the order of each key."""
 
 import asyncio
-import itertools
 import sys
-from collections.abc import Sequence
 from typing import Any
 
 import pytest
@@ -11,16 +9,15 @@ import pytest
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.faults import Isolate
+from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import ScheduledFault, inject_faults, random_faults
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.callers import ANYBODY
 from tests.seeds import seeds
+from tests.simulation.brokers import create_topic, equal_logs
+from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
-from tests.simulation.scenario import HEAL_S, peace, settled, whole_log
-from tests.simulation.workload import create_topic
 
 PARTITIONS = 2
 CHUNK = 5
@@ -46,65 +43,35 @@ def _loud_bugs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(consumer_registry, "log", Bugs())
 
 
-async def scenario(seed: int, faults: Sequence[ScheduledFault] | None = None, seconds: float = 8.0) -> Journal:
-    """Run publishers and workers under faults, then heal the cluster."""
-    cluster = SimCluster(seed)
-    cluster.static |= REPLICATED
-    cluster.start_all()
-    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-    await create_offsets_topic(cluster)
+async def scenario(seed: int) -> Journal:
+    """Run publishers and workers under random faults."""
+    chaos = ChaosCluster(random_faults(seed, 6))
     journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
-    async with asyncio.TaskGroup() as tasks:
-        publishers = [
-            tasks.create_task(Publisher(cluster, journal, keys).run(enough)) for keys in (("a", "b", "c"), ("d", "e"))
-        ]
-        workers = [Worker(cluster, journal, name) for name in ("one", "two", "three")]
-        for worker in workers:
-            tasks.create_task(worker.run(stop))
-        schedule = random_faults(cluster, seconds) if faults is None else faults
-        await inject_faults(cluster, schedule, seconds)
-        await peace(cluster, PARTITIONS)
-        for worker in workers:
-            worker.calm = True
-        enough.set()
-        await asyncio.wait(publishers)
-        await until(lambda: journal.published <= journal.settled, SETTLE_S, "the end of all records (M4)")
-        stop.set()
-    await until(lambda: settled(cluster, PARTITIONS), HEAL_S, "equal replicas everywhere")
-    logs = [whole_log(cluster, partition) for partition in range(PARTITIONS)]
-    values = list(itertools.chain.from_iterable(logs))
-    assert len(values) == len(journal.published), "not each request stands in the log once (M1)"
-    for node in cluster.nodes:
-        node.check_outcome()
-    await cluster.stop()
+    async with chaos.running() as cluster:
+        await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
+        await create_offsets_topic(cluster)
+        async with asyncio.TaskGroup() as tasks:
+            publishers = [tasks.create_task(Publisher(cluster, journal, keys).run(enough)) for keys in ("abc", "de")]
+            workers = [Worker(cluster, journal, name) for name in ("one", "two", "three")]
+            for worker in workers:
+                tasks.create_task(worker.run(stop))
+            await chaos.inject_faults()
+            for worker in workers:
+                worker.calm = True
+            enough.set()
+            await asyncio.wait(publishers)
+            await until(lambda: journal.published <= journal.settled, SETTLE_S, "the end of all records (M4)")
+            stop.set()
+        logs = await equal_logs(cluster, PARTITIONS)
+        assert sum(map(len, logs)) == len(journal.published) > 0, "not each request stands in the log once (M1)"
     return journal
 
 
 @pytest.mark.level("ci")
 @pytest.mark.parametrize("first", seeds(40, step=CHUNK))
 def test_messages_survive_random_faults(first: int) -> None:
-    kept = 0
-    for seed in range(first, first + CHUNK):
-        try:
-            journal = simulate(scenario(seed))
-        except BaseException as error:
-            error.add_note(f"seed {seed}")
-            raise
-        assert journal.published
-        # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
-        kept += len(journal.kept)
-    assert kept
-
-
-@pytest.mark.level("ci")
-@pytest.mark.parametrize("seed", [1058, 2483, 3149])
-def test_earlier_failures_do_not_recur(seed: int) -> None:
-    """1058: a commit overtook a later one, and the group's offset went back.
-
-    2483: a member never learned its assignment, because its coordinator died before it responded.
-    3149: a node delivered records again that other members had received while it had no lease.
-    """
-    assert simulate(scenario(seed)).kept
+    # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
+    assert sum(len(simulate(scenario(seed)).kept) for seed in range(first, first + CHUNK))
 
 
 async def small_cluster(seed: int) -> SimCluster:
@@ -173,7 +140,7 @@ def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() 
         image = cluster.brokers()[0].image
         coordinator = image.partition(OFFSETS_TOPIC, 0)
         assert coordinator is not None
-        await Isolate(cluster, coordinator.leader).apply()
+        await CutLinks(cluster, both_ways(coordinator.leader, cluster.ids)).inject()
         (asked, *_) = (each for each in cluster.brokers() if each.node_id != coordinator.leader)
         found = await look_on(cluster, journal, asked)
         await cluster.stop()

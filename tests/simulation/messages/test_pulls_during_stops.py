@@ -12,11 +12,11 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, ElectLeaders, Reassignment
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.loop import simulate
-from ottla.lab.schedules import TOPIC
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
 from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Publisher
 from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
 
