@@ -120,6 +120,7 @@ class Groups:
             identity = MemberIdentity(member_id=member)
             return await groups.leave(ANYBODY, LeaveGroupRequest(group_id=READERS, members=(identity,)))
         if kind == "fetch":
+            await broker.groups.confirm_coordinators()
             found = positions(broker, READERS, self.partitions)
             self.watch.seen(found)
             return {each: found[each] for each in request["partitions"]}
@@ -147,6 +148,7 @@ async def keep_committing(cluster: SimCluster, group: str, limit_s: float, stop:
     while not stop.is_set():
         try:
             broker = coordinator_of(cluster, rng)
+            await call(cluster, rng, broker, broker.groups.confirm_coordinators())
             found = positions(broker, group, 1)[0]
             assert found >= acknowledged, f"{group}: {acknowledged} was acknowledged, now {found}"
             assert found <= offset, f"{group}: nobody has committed {found}"
