@@ -76,13 +76,13 @@ def test_leader_completeness_over_many_histories() -> None:
     election.
     """
     elections = 0
-    for seed in seeds(15):
+    for number, seed in enumerate(seeds(15)):
         simulation = Simulation(seed, voters=5)
         for _ in range(8):
             simulation.run(1500)
             simulation.do_propose(3)
             simulation.run(20)
-            simulation.do_strand_leaders(seed % 32)
+            simulation.do_strand_leaders(number % 32)
             simulation.run(2500)
             simulation.do_heal()
         simulation.converge()

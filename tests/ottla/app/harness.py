@@ -279,15 +279,19 @@ class SimMember:
                 del self._harness.owners[where]
 
     async def commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
-        """Commits arrive in order, as they do with the SDK."""
+        """As with the SDK, commits arrive in order, and each has the member epoch of the moment of its call."""
+        was_owner = self._owns(offsets)
         async with self._committing:
-            await self._commit(offsets)
+            await self._commit(offsets, was_owner)
 
-    async def _commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+    def _owns(self, partitions: Iterable[TopicPartition]) -> bool:
+        return all(self._harness.owners.get(where) is self for where in partitions)
+
+    async def _commit(self, offsets: Mapping[TopicPartition, OffsetAndMetadata], was_owner: bool) -> None:
         await self._process.alive()
         await asyncio.sleep(self._harness.rng.random() * DELAY_S)
         await self._process.alive()
-        if any(self._harness.owners.get(where) is not self for where in offsets):
+        if not (was_owner and self._owns(offsets)):
             code = common_pb2.ErrorCode.ValueType(ErrorCode.ILLEGAL_GENERATION.value)
             raise BrokerError(common_pb2.Error(code=code, message="others have the partition"))
         for where, each in offsets.items():
