@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ottla.lab.cluster import Cluster
-from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run
+from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run, with_needs
 from tests.compat.clients.test_clients import FRAMEWORKS, IN_HERE
 
 pytestmark = pytest.mark.level("nightly")
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.level("nightly")
 ELSEWHERE = ["quix", "java"]
 
 
-@pytest.mark.parametrize("name", [*IN_HERE, *ELSEWHERE])
+@pytest.mark.parametrize("name", with_needs([*IN_HERE, *ELSEWHERE]))
 def test_a_client_finds_what_it_expects(name: str, ottla_cluster: Cluster, tmp_path: Path) -> None:
     command = built(name, tmp_path / "built") if name in ELSEWHERE else python(name)
     with ExitStack() as healing:
