@@ -11,6 +11,7 @@ CHUNK = 7
 
 
 @pytest.mark.parametrize("first", seeds(140, step=CHUNK))
+@pytest.mark.level("ci")
 def test_nothing_acknowledged_is_lost_under_random_faults(first: int) -> None:
     for seed in range(first, first + CHUNK):
         simulate(run_scenario(replace(random_faults(seed, 5), nodes=5 if seed % 10 == 9 else 3)))

@@ -9,6 +9,8 @@ from ottla.cli.main.program import app
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
+pytestmark = pytest.mark.level("ci")
+
 
 def _partition(ottla: Ottla, topic: str, number: int = 0) -> dict[str, Any]:
     found: dict[str, Any] = ottla(f"topics describe {topic} --json").facts[0]["partitions"][number]

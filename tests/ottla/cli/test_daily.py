@@ -16,6 +16,8 @@ from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 from tests.timeouts import LIMIT_S
 
+pytestmark = pytest.mark.level("ci")
+
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:

@@ -11,6 +11,8 @@ from tests.integration.groups_lab import filled
 from tests.integration.polled_members import Members
 from tests.ottla.cli.conftest import Ottla
 
+pytestmark = pytest.mark.level("ci")
+
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:

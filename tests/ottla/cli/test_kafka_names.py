@@ -10,6 +10,8 @@ from ottla.client.records import ConsumerRecord
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
 
+pytestmark = pytest.mark.level("ci")
+
 
 @pytest.fixture(scope="module")
 def cluster(shared_cluster: LocalCluster) -> LocalCluster:

@@ -15,6 +15,8 @@ from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
 from tests.timeouts import LIMIT_S
 
+pytestmark = pytest.mark.level("ci")
+
 
 @pytest.fixture
 def written(ottla: Ottla, service: Service) -> Path:

@@ -12,6 +12,8 @@ from ottla.lab.cluster import Cluster
 from tests.ottla.cli.handlers.conftest import Service
 from tests.timeouts import LIMIT_S
 
+pytestmark = pytest.mark.level("ci")
+
 APP = """
 import contextlib, os, pathlib, time
 import ottla
