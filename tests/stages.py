@@ -17,6 +17,7 @@ NIGHTLY = {
     "compose": r"integration/operations/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
+    "coordinator-kills": r"integration/test_coordinator_kills.py",
     "processes": r"integration/",
     "commands": r"ottla/cli/",
     "other-tests": r"",
