@@ -34,12 +34,17 @@ def _installed(*names: str) -> bool:
     return all(map(find_program, names))
 
 
+def find_chromium() -> str:
+    """Return the path of Chromium, or "" if it is not installed."""
+    return find_program("chromium") or find_program("chromium-browser") or ""
+
+
 def _has_docker() -> bool:
     return succeeds("docker", "info") and (succeeds("docker", "compose", "version") or _installed("docker-compose"))
 
 
 CHECKS: Mapping[str, Callable[[], bool]] = {
-    "chromium": lambda: _installed("chromium") or _installed("chromium-browser"),
+    "chromium": lambda: bool(find_chromium()),
     "cpp": partial(_installed, "g++", "pkg-config", "protoc", "grpc_cpp_plugin"),
     "docker": _has_docker,
     "dotnet": partial(_installed, "dotnet"),

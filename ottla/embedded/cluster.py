@@ -47,7 +47,7 @@ class Embedded:
         self._secure = secure
         self._temporary: TemporaryDirectory[str] | None = None
         self._processes = processes
-        self._folder = path(folder)
+        self._folder = _data_directory(folder)
         self._count = nodes
         self._settings = {} if settings is None else settings
         self._name = name
@@ -108,7 +108,7 @@ class Embedded:
     def _new_thread(self) -> LoopThread:
         if self._thread is not None:
             raise EmbeddedError("this cluster is already running; create another `Embedded` for a second one")
-        check(self._count, self._settings, self._folder)
+        _check_arguments(self._count, self._settings, self._folder)
         self._thread = LoopThread(PausableLoop(), "ottla-cluster")
         return self._thread
 
@@ -151,7 +151,7 @@ def _addresses(nodes: EmbeddedNodes | ProcessNodes) -> list[str]:
     return [address for each in nodes.addresses for address in (each.grpc, each.kafka)]
 
 
-def check(nodes: object, settings: object, folder: Path | None) -> None:
+def _check_arguments(nodes: object, settings: object, folder: Path | None) -> None:
     """Raise EmbeddedError for invalid arguments."""
     if not isinstance(nodes, int) or nodes < 1:
         raise EmbeddedError(f"nodes={nodes!r} is invalid; a cluster needs at least one node")
@@ -160,14 +160,14 @@ def check(nodes: object, settings: object, folder: Path | None) -> None:
     for key in MINE:
         if key in settings:
             raise EmbeddedError(f"{key} cannot be set for embedded nodes; omit it")
-    kept = _nodes_in(folder) if folder is not None else 0
-    if kept and kept != nodes:
+    stored = _nodes_in(folder) if folder is not None else 0
+    if stored and stored != nodes:
         raise EmbeddedError(
-            f"{folder} belongs to a cluster with nodes={kept}, not {nodes}; use nodes={kept} or another directory"
+            f"{folder} belongs to a cluster with nodes={stored}, not {nodes}; use nodes={stored} or another directory"
         )
 
 
-def path(folder: object) -> Path | None:
+def _data_directory(folder: object) -> Path | None:
     """Return the data directory. Raises EmbeddedError for an invalid path."""
     if folder is None:
         return None

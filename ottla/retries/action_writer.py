@@ -38,15 +38,15 @@ REFUSED_PAUSE_S = 60.0
 
 FOLLOWED = FailureReason(message="an earlier record of its key is a dead letter")
 NEVER_RETURNED = FailureReason(message="its process ended each time it was handled")
-_CODES = {
+_RECORD_ERRORS = {
     *(ErrorCode.MESSAGE_TOO_LARGE, ErrorCode.RECORD_LIST_TOO_LARGE, ErrorCode.INVALID_RECORD),
     *(ErrorCode.INVALID_TIMESTAMP, ErrorCode.POLICY_VIOLATION),
 }
 
 
-def is_refusal(error: OttlaError) -> bool:
+def refuses_record(error: OttlaError) -> bool:
     """Return whether the cluster refuses this record, while it may accept others."""
-    return error.code in _CODES
+    return error.code in _RECORD_ERRORS
 
 
 class RefusedWrites:
@@ -201,7 +201,7 @@ class ActionWriter:
 
     def _refuse(self, act: StoreForRetry | StoreAttempt | ResolveRetry | SendToDeadLetters, error: OttlaError) -> None:
         """Have the record's key wait if the cluster refuses this record. Raises other errors."""
-        if not is_refusal(error):
+        if not refuses_record(error):
             raise error
         self._refused.add(self._engine.key_of(act.offset), act)
         self._lines.write(

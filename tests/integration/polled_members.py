@@ -61,6 +61,10 @@ class Members:
         member.close()
 
     def close(self) -> None:
+        # Closing one member starts a rebalance, during which librdkafka can hang in `close` (its issue 4041).
+        for member in self.alive:
+            member.unsubscribe()
+        self.poll_until(lambda: not any(self.assignment_sizes()))
         for member in self.alive:
             member.close()
 

@@ -118,6 +118,9 @@ class KafkaWorkloadConsumer:
             "check.crcs": True,
             "client.rack": FOLLOWER_RACK if setup.kind == "kafka-follower" else "",
         }
+        if setup.kind != "kafka-848":
+            # A member whose coordinator dies while it leaves holds up its group for this long; the default is 45 s.
+            own["session.timeout.ms"] = 10_000
         self._consumer = Consumer(SETTINGS | own)
         self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")
         self._polled: list[Polled] = []

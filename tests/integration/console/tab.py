@@ -1,7 +1,6 @@
 """A browser tab with the console, and the checks that every page must pass."""
 
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -9,9 +8,9 @@ from typing import Literal
 
 from playwright.sync_api import Browser, ConsoleMessage, Request, expect, sync_playwright
 
+from tests.needs import find_chromium
 from tests.timeouts import LIMIT_S
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or ""
 AXE = Path(__file__).parent / "axe" / "axe.min.js"
 TIMEOUT_MS = LIMIT_S * 1000
 """Generous, because a busy machine may need it."""
@@ -34,7 +33,7 @@ def launched_browser() -> Iterator[Browser]:
     """Run the system's Chromium."""
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=["--disable-gpu"])
+        browser = playwright.chromium.launch(executable_path=find_chromium(), args=["--disable-gpu"])
         try:
             yield browser
         finally:

@@ -2,7 +2,6 @@
 
 import json
 import os
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -13,8 +12,8 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.main.program import app
+from tests.needs import find_chromium
 
-CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser") or ""
 FLAGS = (
     "--headless",
     "--no-sandbox",
@@ -83,7 +82,7 @@ def tab(tmp_path: Path) -> Iterator[BrowserTab]:
         "-c",
         'exec "$@" 3<&0 4>&1 </dev/null >&2',
         "sh",
-        CHROMIUM,
+        find_chromium(),
         *FLAGS,
         f"--user-data-dir={tmp_path}/profile",
     ]
