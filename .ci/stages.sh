@@ -27,7 +27,7 @@ stage() {
 print_reason() {
   echo "=== why $1 failed"
   if grep -qE '^(FAILED|ERROR) ' "$logs/$1"; then
-    grep -m 15 -E '^E  ' "$logs/$1"
+    grep -m 15 -E '^E  |^ +\| [[:alnum:]_.]+(Error|Exception)\b' "$logs/$1"
     grep -m 10 -E '^(FAILED|ERROR) ' "$logs/$1"
   else
     tail -n 25 "$logs/$1"

@@ -88,7 +88,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     for marker in item.iter_markers("needs"):
         for name in marker.args:
             if not is_available(name):
-                skip_without(f"{name}; see .ci/install")
+                skip_without(f"{name}; see docs/testing.md")
     random.seed(f"{FIRST_SEED} {item.nodeid}")
 
 

@@ -51,7 +51,8 @@ class Day:
         }
         self._cluster_lock = asyncio.Lock()
         """Held while nodes are away on purpose."""
-        self._releases = self._started = 0
+        self._releases = 0
+        self._started: list[Machine] = []
         self._release = folder
         self._machines: list[Machine] = []
         self._shop: Program
@@ -124,9 +125,9 @@ class Day:
         await asyncio.gather(*(each.ready() for each in self._machines))
 
     def _new_machine(self) -> Machine:
-        self._started += 1
-        name = f"machine-{self._started}"
-        return Machine(name, self._release, self._folder / f"{name}.log", self._environment)
+        name = f"machine-{len(self._started) + 1}"
+        self._started.append(Machine(name, self._release, self._folder / f"{name}.log", self._environment))
+        return self._started[-1]
 
     async def _retire(self, machine: Machine) -> None:
         if not machine.was_disturbed:
@@ -283,7 +284,7 @@ class Day:
 
     def _kill_all(self) -> None:
         """End what still runs after an error."""
-        for program in (*self._machines, self._shop):
+        for program in (*self._started, self._shop):
             if program.process.poll() is None:
                 program.kill()
 
