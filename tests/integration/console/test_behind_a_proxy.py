@@ -69,3 +69,10 @@ def test_pages_work_under_a_prefix_and_claim_nothing_unknown(
         tab.expects_failed_requests = True
     expect(page.locator(".health")).to_have_text("The health of the cluster is unknown.")
     expect(page.locator("body")).not_to_contain_text(re.compile("nodes serve|serving"))
+
+
+def test_a_page_whose_stylesheet_does_not_arrive_says_so(cluster: LocalCluster, tab: ConsoleTab) -> None:
+    tab.expects_failed_requests = True
+    tab.page.route("**/pages/quorum.css", lambda route: route.abort())
+    tab.page.goto(f"http://{cluster.node(1).http}/quorum")
+    expect(tab.page.get_by_role("alert")).to_contain_text("quorum.css cannot be loaded")

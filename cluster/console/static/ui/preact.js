@@ -45,8 +45,9 @@ export function useStore(store) {
 
 /** Loads the stylesheet that has the name of a module: `await loadStyles(import.meta.url)`. */
 export function loadStyles(moduleUrl) {
-  return new Promise((onload, onerror) => {
+  return new Promise((onload, reject) => {
     const href = moduleUrl.replace(/\.js$/, ".css");
+    const onerror = () => reject(new Error(`the stylesheet ${href} cannot be loaded`));
     document.head.append(Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }));
   });
 }
