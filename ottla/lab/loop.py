@@ -159,6 +159,8 @@ class SimLoop(asyncio.BaseEventLoop):
                 except BaseException as error:  # noqa: BLE001  # as asyncio does
                     message = f"Exception in callback {handle.function!r}"
                     self.call_exception_handler({"message": message, "exception": error})
+            # From Python 3.12, a task's traceback refers to this frame, which must not refer back to the task.
+            del handle
 
     def _jump_to_next_timer(self) -> None:
         timers = self._scheduled

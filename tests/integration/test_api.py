@@ -376,7 +376,7 @@ def test_groups_with_settings_are_listed_and_no_unknown_type(play: Play) -> None
         altered = await admin.AlterConfigs(admin_pb2.AlterConfigsRequest(changes=[change]))
         assert not altered.resources[0].HasField("error")
         types = [admin_pb2.RESOURCE_TYPE_GROUP, admin_pb2.RESOURCE_TYPE_BROKER]
-        request = admin_pb2.ListConfigResourcesRequest(types=types)
+        request = admin_pb2.ListConfigResourcesRequest(types=types * 2)
         found = (await admin.ListConfigResources(request)).resources
         assert [(each.type, each.name) for each in found] == [(types[0], "billing"), (types[1], "1")]
         question = admin_pb2.DescribeConfigsRequest(resources=[group])

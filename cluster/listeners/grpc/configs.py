@@ -75,7 +75,7 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
         try:
             found = [
                 pb.ConfigResource(type=kind, name=name)
-                for kind in request.types
+                for kind in dict.fromkeys(request.types)
                 for name in self._admin.config_resources(_kind(kind))
             ]
         except OttlaError as error:

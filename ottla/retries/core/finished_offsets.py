@@ -50,6 +50,7 @@ class FinishedOffsets:
 
     def fill(self, start: int, end: int) -> None:
         """Add offsets from start to end, exclusive. Some of them may be finished already."""
+        start = max(start, self.low)
         for span in self.spans:
             if span.start < end and span.end > start:
                 if start < span.start:

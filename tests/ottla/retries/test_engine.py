@@ -202,3 +202,15 @@ def test_only_the_record_that_ends_its_consumer_is_given_up() -> None:
     assert not engine.abandoned(3, 0, alone=False)
     assert engine.abandoned(4, 0, alone=True)
     assert [each.offset for each in engine.take() if isinstance(each, SendToDeadLetters)] == [4]
+
+
+def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finished() -> None:
+    before = RetryEngine(RETRY, RetryLogState(), 0, "")
+    before.fetched([(offset, None, 0) for offset in range(5)])
+    for call in begun(before, 0)[1:]:
+        before.succeeded(call.offset)
+    engine = RetryEngine(RETRY, RetryLogState(), *before.position())
+    for offset in (0, 100):
+        engine.fetched([(offset, None, 0)])
+        engine.succeeded(*(call.offset for call in begun(engine, 0)))
+    assert engine.position() == (101, "")
