@@ -30,6 +30,7 @@ from ottla.kraft.metadata.records import NIL_ID, Record
 from ottla.kraft.metadata.replies import HeartbeatReply, LeadersRebalanced, Refused, Reply
 from ottla.kraft.metadata.requests import (
     AlterConfigs,
+    AlterPartition,
     AlterPartitionReassignments,
     Bootstrap,
     BrokerHeartbeat,
@@ -383,6 +384,8 @@ class QuorumController:
                 self._wake.set()
             reply = self._with_clocks_and_disks(request, result.reply)
             result = msgspec.structs.replace(result, reply=reply)
+        elif isinstance(request, AlterPartition) and result.records and any(isr.log_lost for isr in request.proposals):
+            self._presence.note_damage(request.node_id)
         if not result.records:
             return ControllerAnswer(pending.offset, result.reply)
         await self._applied(self._propose(pending, result.records, offset))

@@ -71,6 +71,9 @@ def test_a_leader_that_reads_damaged_records_hands_over_and_keeps_replicating() 
         successor = (await leading(cluster)).partitions.serve(TOPIC, 0)
         assert successor.read(0, 1000, end_offset=successor.log.log_end_offset).batches
         await until(lambda: len(successor.leader().isr) == 3, 10.0, "all replicas in sync")
+        epoch = successor.leader_epoch
+        await asyncio.sleep(3 * AGAIN_S)
+        assert successor.leader_epoch == epoch, "the damaged replica got the leadership back"
         await cluster.stop()
 
     simulate(run())

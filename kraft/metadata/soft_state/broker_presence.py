@@ -12,6 +12,11 @@ class BrokerPresence:
 
     def __init__(self) -> None:
         self._since_ms: dict[int, int] = {}
+        self._damaged: set[int] = set()
+
+    def note_damage(self, node_id: int) -> None:
+        """Keep leadership from returning to a broker that cannot read a log, until it has been away."""
+        self._damaged.add(node_id)
 
     def note(self, old: MetadataImage, new: MetadataImage, now_ms: int) -> None:
         """Update the presence of brokers after a change of the image."""
@@ -20,9 +25,11 @@ class BrokerPresence:
         present = {each.node_id for each in new.brokers.values() if not each.fenced}
         for node_id in self._since_ms.keys() - present:
             del self._since_ms[node_id]
+        self._damaged &= present
         for node_id in present:
             self._since_ms.setdefault(node_id, now_ms)
 
     def settled(self, now_ms: int, for_ms: int) -> tuple[int, ...]:
-        """Return the brokers that have been present for at least this long, by id."""
-        return tuple(sorted(node for node, since_ms in self._since_ms.items() if now_ms - since_ms >= for_ms))
+        """Return the brokers that have been present for at least this long and are not damaged, by id."""
+        present = {node for node, since_ms in self._since_ms.items() if now_ms - since_ms >= for_ms}
+        return tuple(sorted(present - self._damaged))
