@@ -37,7 +37,7 @@ def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
         damage(damaged)
         damaged.start()
         others[0].start()
-        await asyncio.sleep(seed)
+        await asyncio.sleep(seed % 9)
         others[1].start()
         readers = {each.node_id for each in others}
 

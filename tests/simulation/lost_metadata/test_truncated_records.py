@@ -54,7 +54,7 @@ def test_an_unclean_election_sets_records_aside_although_the_power_fails_during_
         async with asyncio.timeout(LIMIT_S):
             while not any(name.endswith(("-delete", "-stray")) for name in node.disk.list("")):  # noqa: ASYNC110
                 await asyncio.sleep(0.0002)
-        await asyncio.sleep(seed * 0.002)
+        await asyncio.sleep(seed % 12 * 0.002)
         await lab.stop(1, power_loss=True)
         await lab.join(1)
         await lab.in_sync("orders")
