@@ -21,6 +21,7 @@ ANSWERS_KNOWN = 10_000
 TOO_LARGE_MAX = 8
 """Records that may wait for a client with a sufficient size limit. Others are redelivered later."""
 TOO_LARGE_AGAIN_MS = 60_000
+MAX_TOO_LARGE_PER_STEP = 100
 
 
 class TooManyPullsError(OttlaError):
@@ -102,15 +103,17 @@ class PulledGroup:
                 del self._too_large[ack_id]
             elif each.size <= max_bytes:
                 return [self._too_large.pop(ack_id)]
-        while found := consumer.take_records(max_bytes, max_records):
-            if found[0].size <= max_bytes:
-                break
-            self._too_large[found[0].ack_id] = found[0]
+        for _ in range(MAX_TOO_LARGE_PER_STEP):
+            records = consumer.take_records(max_bytes, max_records)
+            if not records or records[0].size <= max_bytes:
+                return records
+            self._too_large[records[0].ack_id] = records[0]
             if len(self._too_large) > TOO_LARGE_MAX:
                 first = next(iter(self._too_large))
                 del self._too_large[first]
                 consumer.records.nack(first, TOO_LARGE_AGAIN_MS, reject=False)
-        return found
+        asyncio.get_running_loop().call_soon(self._more.set)
+        return []
 
     def return_unprocessed(self, pull_id: str, ack_ids: Iterable[str] = ()) -> None:
         """Return the records of a disconnected client to the group, and end the client's wait.
