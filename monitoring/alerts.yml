@@ -98,7 +98,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "The handlers of group {{ $labels.consumergroup }} fail for most keys, and pause: `ottla retries list {{ $labels.consumergroup }}` says why"
+          summary: "The handlers of group {{ $labels.consumergroup }} fail for many keys, and pause: `ottla retries list {{ $labels.consumergroup }}` says why"
 
       - alert: OttlaRetriesWait
         expr: min_over_time(ottla_consumergroup_retries[30m]) > 0

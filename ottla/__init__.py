@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from ottla.app.handlers.errors import AppError as AppError
     from ottla.app.handlers.errors import DeadLetter as DeadLetter
     from ottla.app.handlers.errors import Drop as Drop
+    from ottla.app.handlers.errors import NoReplyError as NoReplyError
     from ottla.app.handlers.errors import PartialFailure as PartialFailure
+    from ottla.app.handlers.errors import ReplyError as ReplyError
     from ottla.app.handlers.errors import RetryLater as RetryLater
     from ottla.app.handlers.message import Message as Message
     from ottla.client.admin import Admin as Admin
@@ -63,6 +65,8 @@ _HOMES = {
     "Admin": "ottla.client.admin",
     "App": "ottla.app.app",
     "AppError": "ottla.app.handlers.errors",
+    "NoReplyError": "ottla.app.handlers.errors",
+    "ReplyError": "ottla.app.handlers.errors",
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
     "ClientConfig": "ottla.client.security.client_config",

@@ -60,7 +60,7 @@ async def _groups(groups: Sequence[CoordinatedGroup]) -> list[Family]:
         Family(
             "ottla_consumergroup_outage",
             MetricKind.GAUGE,
-            "1 if the handlers of a group fail for most keys, so that they pause.",
+            "1 if the handlers of a group fail for many keys, so that they pause.",
             [Sample(labels(consumergroup=each.group_id), int(each.is_outage)) for each in groups],
         ),
         Family(

@@ -60,7 +60,7 @@ class PositionState(Struct, frozen=True, array_like=True, gc=False):
 
 class GroupState(Struct, frozen=True, array_like=True):
     """A group as its coordinator sees it. retries: records that wait for a retry. is_outage: the group's handlers fail
-    for most keys. subscribed: the existing topics that its members read.
+    for many keys. subscribed: the existing topics that its members read.
     """
 
     group: str

@@ -28,8 +28,10 @@ from ottla.cluster.services.slow_requests import SlowRequestLog
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
+from ottla.records.errors import InvalidRecordError
 from ottla.storage.group_commit import SyncRound
 from ottla.storage.producers.errors import OutOfOrderSequenceError
+from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
 
 ACKS_NONE, ACKS_LEADER, ACKS_ALL = 0, 1, -1
@@ -45,6 +47,10 @@ class PartitionBatches(NamedTuple):
     topic: str
     partition: int
     batches: Buffer
+
+
+class PublishedBatches(PartitionBatches):
+    """Batches that a node has built for a Publish. Only these may have request ids, which belong to one principal."""
 
 
 class Produced(msgspec.Struct):
@@ -179,6 +185,8 @@ class ProduceService:
             produced.on_failure = partial(self._failed_batches.note_failure, sequences)
         try:
             partition = self.partition(caller, request)
+            if not isinstance(request, PublishedBatches) and has_request_id(request.batches):
+                raise InvalidRecordError(f"producer ids from {FIRST_ID} on are reserved: get one from InitProducerId")
             if follows_failure:
                 # If the cause of that failure lasts, its error tells the client more.
                 partition.require_writable(acks_all=acks == ACKS_ALL)

@@ -3,11 +3,11 @@
 import asyncio
 import re
 import signal
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from datetime import datetime
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Literal, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self, TypeVar
 
 from ottla.app.handlers.ack import Ack
 from ottla.app.handlers.batch_handler import BatchHandler
@@ -24,11 +24,12 @@ from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.app.ports import ClusterPort
 from ottla.app.record_memory import fetch_bytes
+from ottla.app.replies import reply_pattern
 from ottla.app.route import Middleware
 from ottla.app.scheduled_function import scheduled
 from ottla.app.schedules.schedule import Cron, Interval, Schedule
 from ottla.app.sdk import SdkCluster
-from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan, check_has_handlers
+from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan
 from ottla.app.subscriptions import (
     Filter,
     HandlerSettings,
@@ -54,6 +55,19 @@ if TYPE_CHECKING:
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
 F = TypeVar("F", bound=Callable[..., Any])
+T = TypeVar("T")
+
+
+class AppHost(Protocol):
+    """Runs apps on a test's in-memory cluster. Any event loop may call it."""
+
+    async def enter(self, app: "App") -> None:
+        """Start an app, unless it is running there."""
+        ...
+
+    async def exit(self, app: "App") -> None:
+        """Stop an app that `enter` has started."""
+        ...
 
 
 class App:
@@ -66,6 +80,9 @@ class App:
 
     app.run()
     """
+
+    test_host: ClassVar[AppHost | None] = None
+    """Set while a `TestApp` is open, so that `async with app` uses its cluster."""
 
     def __init__(
         self,
@@ -110,6 +127,7 @@ class App:
         self._serving: AppRunner | None = None
         self._has_failed = False
         self._blocked_loop: BlockedLoop | None = None
+        self._host: AppHost | None = None
         self._program: InterruptedProgram | None = None
 
     def listen(
@@ -121,6 +139,7 @@ class App:
         ack: Ack | None = None,
         filter: Filter | None = None,  # noqa: A002 - the name in Spring Kafka
         to: str = "",
+        reply: bool | str | re.Pattern[str] = False,
         timeout: Duration | None = None,
     ) -> Callable[[F], F]:
         """Register a function as the handler of topics. The function itself is not changed, so tests can call it
@@ -132,6 +151,9 @@ class App:
         message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
         function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
         reported in the log. Raises AppError if the function cannot be used as a handler.
+
+        reply: send the return value to the caller of a request. True allows the reply topics of apps; a name or a
+        compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.
         """
         if not topics:
             raise AppError("listen() needs a topic: @app.listen('orders')")
@@ -142,6 +164,7 @@ class App:
         check_type("listen(concurrency)", concurrency, int, "a whole number")
         check_type("listen(batch)", batch, int, "a whole number")
         check_type("listen(to)", to, str, "the name of one topic")
+        check_type("listen(reply)", reply, bool | str | re.Pattern, "True, the name of a topic, or a compiled pattern")
         own = retry if isinstance(retry, Retry) else Retry()
         limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
         settings = HandlerSettings(own, concurrency, ack or Ack(), batch)
@@ -153,7 +176,8 @@ class App:
                 if batch
                 else Handler(called, self._schemas, manual=settings.ack.manual)
             )
-            listening = check_subscriptions(HandlerSubscription(topics, handler, settings, filter, to))
+            listening = HandlerSubscription(topics, handler, settings, filter, to, reply_topics=reply_pattern(reply))
+            check_subscriptions(listening)
             new = with_retry_topics(listening, retry) if isinstance(retry, RetryTopics) else [listening]
             for topic in (each for one in new for each in one.topics if isinstance(each, str)):
                 subscriptions_of(topic, [*self._subscriptions, *new])
@@ -208,8 +232,9 @@ class App:
         return add
 
     def check(self) -> None:
-        """Raise AppError if the app has no handler, without starting it."""
-        check_has_handlers(self._subscriptions)
+        """Raise AppError if `run` would have nothing to do: the app has neither a handler nor a lifespan."""
+        if not self._subscriptions and self._lifespan is nullcontext:
+            raise AppError("this app has no handler: define one with @app.listen('orders') or @app.every('5m')")
 
     def redirect(self, bootstrap: str, middleware: Middleware) -> None:
         """Use a test's cluster from the next start on, and run its middleware around the app's own."""
@@ -233,7 +258,7 @@ class App:
         the app nor its workers need to run until then.
         """
         due = DeliveryTime.of(deliver_at, delay)
-        await self._running().answers.publish(topic, value, key, headers, due=due)
+        await self._in_own_loop(self._running().answers.publish(topic, value, key, headers, due=due))
 
     async def request(
         self,
@@ -246,10 +271,18 @@ class App:
     ) -> Any:
         """Send a record and return the reply of its handler, which may be in another program. The app must be running.
 
-        reply_type: like the annotation of a handler's parameter. Raises NoReplyError after `timeout`.
+        reply_type: like the annotation of a handler's parameter. Raises ReplyError if the handler gives the request up,
+        and NoReplyError after `timeout`. No call of the handler begins after that time.
         """
-        decoder = Decoder(reply_type, self._schemas)
-        return await self._running().questions.call(topic, value, key, decoder, seconds(timeout, "request(timeout)"))
+        decoder, timeout_s = Decoder(reply_type, self._schemas), seconds(timeout, "request(timeout)")
+        return await self._in_own_loop(self._running().questions.call(topic, value, key, decoder, timeout_s))
+
+    async def _in_own_loop(self, work: Coroutine[Any, Any, T]) -> T:
+        """Await work in the app's event loop. In a test, a web application has another one."""
+        loop = self._running().loop
+        if loop is asyncio.get_running_loop():
+            return await work
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, loop))
 
     def run(self) -> None:
         """Serve until SIGTERM or Ctrl-C, then let running handlers finish.
@@ -257,6 +290,7 @@ class App:
         If one does not finish within `drain_timeout`, or blocks the event loop for more than five minutes, this ends
         the process with exit code 1.
         """
+        self.check()
         asyncio.run(self._run())
 
     async def _run(self) -> None:
@@ -298,6 +332,10 @@ class App:
 
     async def __aenter__(self) -> Self:
         """Start the app. If the cluster is unavailable, wait for it."""
+        self._host = App.test_host
+        if self._host is not None:
+            await self._host.enter(self)
+            return self
         serving = await self._start(None)
         self._program = InterruptedProgram(serving)
         return self
@@ -308,6 +346,9 @@ class App:
         """Let running handlers finish, and commit. If an error has stopped the app, the program was cancelled, and this
         raises the error.
         """
+        if self._host is not None:
+            await self._host.exit(self)
+            return
         program, self._program = self._program, None
         if program is not None:
             await program.resume()

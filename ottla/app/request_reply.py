@@ -2,14 +2,18 @@
 
 import asyncio
 import logging
+import math
 import uuid
 from typing import Any
 
-from ottla.app.handlers.errors import NoReplyError
+from ottla.app.handlers.errors import NoReplyError, ReplyError
 from ottla.app.ports import ClusterPort
-from ottla.app.value_publisher import CORRELATION, REPLY_PARTITION, REPLY_TOPIC, ValuePublisher
+from ottla.app.replies import CORRELATION, FAILURE, REPLY_PARTITION, REPLY_TOPIC
+from ottla.app.value_publisher import ValuePublisher
 from ottla.payloads.decoding import Decoder
+from ottla.records.record import Record
 from ottla.retries import topic_names
+from ottla.retries.core.expiry import EXPIRES_AT
 from ottla.retries.outage import through_outages
 
 log = logging.getLogger("ottla")
@@ -26,26 +30,31 @@ class RequestReply:
         self._cluster = cluster
         self._answers = answers
         self._topic = topic_names.replies(group)
-        self._open: dict[bytes, asyncio.Future[bytes | None]] = {}
+        self._open: dict[bytes, asyncio.Future[Record]] = {}
         self._beginning = asyncio.Lock()
         self._next = 0
         self._reading: asyncio.Task[None] | None = None
 
     async def call(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
-        """Send a request and return the decoded reply. Raises NoReplyError, or PayloadError for an invalid reply."""
+        """Send a request and return the decoded reply. Raises NoReplyError, ReplyError and PayloadError."""
         async with self._beginning:
             if self._reading is None or self._reading.done():
                 await self._open_reply_topic()
         number = uuid.uuid4().bytes
         found = self._open[number] = asyncio.get_running_loop().create_future()
         headers = [(REPLY_TOPIC, self._topic.encode()), (REPLY_PARTITION, FIRST_PARTITION), (CORRELATION, number)]
+        headers.append((EXPIRES_AT, b"%d" % (self._cluster.clock.now_ms() + math.ceil(timeout_s * 1000))))
         try:
             async with asyncio.timeout(timeout_s):
                 await self._answers.publish(topic, value, key, headers)
-                return await answer.decode(await found)
+                reply = await found
+                if failure := dict(reply.headers).get(FAILURE):
+                    raise ReplyError(f"the request to {topic} has failed: {failure.decode(errors='replace')}")
+                return await answer.decode(reply.value)
         except TimeoutError:
             raise NoReplyError(
-                f"no reply to the request to {topic} within {timeout_s:g} s; handlers reply with their return value"
+                f"no reply to the request to {topic} within {timeout_s:g} s; a handler with listen(..., reply=True) "
+                "replies with its return value"
             ) from None
         finally:
             del self._open[number]
@@ -83,6 +92,6 @@ class RequestReply:
                     # The topic also contains replies to other members of the group.
                     waiting = self._open.get(number or b"")
                     if waiting is not None and not waiting.done():
-                        waiting.set_result(record.value)
+                        waiting.set_result(record)
         finally:
             tail.close()

@@ -8,17 +8,20 @@ from typing import Any
 
 from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.handlers.batch_handler import BatchHandler
-from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.errors import AppError, DeadLetter
 from ottla.app.handlers.handler import Handler
 from ottla.app.handlers.lease import PartitionLease, UnacknowledgedError
 from ottla.app.handlers.message import Message
 from ottla.app.handlers.outcome import batch_failure, drops, failure, is_shutdown, reason
 from ottla.app.monitoring.handler_state import HandlerState
+from ottla.app.replies import FAILURE, ReplyAddress
 from ottla.app.subscriptions import Filter, HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.tracing.context import tracing
+from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
+from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.ports import RecordGoneError
 
@@ -56,6 +59,12 @@ class Route:
         self._answers = answers
         self._commits = commits
         self._dispatcher: Dispatcher | None = None
+        self._requests: dict[int, ReplyAddress] = {}
+        """The running records that want a reply, by offset."""
+        self._unmatched: set[int] = set()
+        """The offsets of running records that no filter accepts."""
+        self._keys_without_handler: set[bytes] = set()
+        """The keys of pending retries whose handler was removed."""
         self._middleware = middleware
         self._call = self.wrap(self._handle)
 
@@ -75,6 +84,9 @@ class Route:
         """Process a record and report the result."""
         record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
         if record is None:
+            return
+        if record.headers and dispatcher.is_expired(record):
+            self._expired(dispatcher, run.offset)
             return
         self._dispatcher = dispatcher
         message = as_message(record, dispatcher, run.attempt)
@@ -98,12 +110,47 @@ class Route:
             if is_shutdown(error):
                 self.cancelled(dispatcher, [message])
                 raise
-            self.failed(dispatcher, message, error)
+            await self._reply_failure(run.offset, self.failed(dispatcher, message, error))
         else:
-            self.succeeded(dispatcher, run.offset)
+            if run.offset in self._unmatched:
+                self._without_handler(dispatcher, run, message)
+            else:
+                self.succeeded(dispatcher, run.offset)
         finally:
             del running[run.offset]
+            if self._requests or self._unmatched:
+                self._requests.pop(run.offset, None)
+                self._unmatched.discard(run.offset)
             counts.called(perf_counter_ns() - began_ns)
+
+    def _expired(self, dispatcher: Dispatcher, offset: int) -> None:
+        if not self.lease.has_ended:
+            dispatcher.skipped(offset)
+            self.counts.expired += 1
+            self._commits.finished()
+
+    def _without_handler(self, dispatcher: Dispatcher, run: HandlerCall, message: Message) -> None:
+        """Skip a record that no filter accepts. If it was waiting for a handler, make it a dead letter instead."""
+        place, key = run.place, message.key
+        if message.attempt > 1 or (place and (place.among_dead_letters or key in self._keys_without_handler)):
+            if key is not None and place:
+                self._keys_without_handler.add(key)
+            self.failed(dispatcher, message, DeadLetter("it waited for a retry, and no handler accepts it any more"))
+        elif not self.lease.has_ended:
+            # As a success, it ends a pause of the topic; each handler has its own `HandlerHealth`.
+            dispatcher.succeeded(run.offset)
+            self.counts.filtered += 1
+            self._commits.finished()
+
+    async def _reply_failure(self, offset: int, why: FailureReason | None) -> None:
+        """Tell the caller if a record is a request that has failed finally."""
+        address = self._requests.get(offset)
+        if address is None or why is None:
+            return
+        try:
+            await address.send(self._answers, None, (FAILURE, str(why).encode()))
+        except (DeadLetter, OttlaError) as error:
+            log.warning("the caller of a failed request to %s is not told: %s", self.topic, error)
 
     def cancelled(self, dispatcher: Dispatcher, messages: Sequence[Message]) -> None:
         """Report records whose handler was cancelled."""
@@ -126,18 +173,25 @@ class Route:
             self.counts.processed += len(offsets)
             self._commits.finished(len(offsets))
 
-    def failed(self, dispatcher: Dispatcher, message: Message, error: BaseException, *, in_batch: bool = False) -> None:
-        """Report an exception, and log it. in_batch: another record of the call may have caused it."""
+    def failed(
+        self, dispatcher: Dispatcher, message: Message, error: BaseException, *, in_batch: bool = False
+    ) -> FailureReason | None:
+        """Report an exception, and log it. Returns its description if the record gets no further attempt.
+
+        in_batch: another record of the call may have caused it.
+        """
         if self.lease.has_ended:
-            return
+            return None
         if drops(error) and not in_batch:
             self.succeeded(dispatcher, message.offset)
-            return
+            return None
         self.counts.failed += 1
         meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
         next_ms = dispatcher.failed(message.offset, why, meaning)
         self._state.failures.failed(message, error, why, next_ms, is_outage=dispatcher.state.is_outage)
+        step = self.settings.step
+        return why if next_ms is None and (step is None or step.is_last(why)) else None
 
     def _await_acknowledgment(self, message: Message) -> None:
         assert self._dispatcher is not None, "called by `call`"
@@ -146,11 +200,18 @@ class Route:
     async def _handle(self, message: Message) -> Any:
         chosen = self._unfiltered or self._choose(message)
         if chosen is None:
+            self._unmatched.add(message.offset)
             return None
         assert isinstance(chosen.handler, Handler)
+        address = chosen.reply_topics and ReplyAddress.of(message, chosen.reply_topics)
+        if address:
+            self._requests[message.offset] = address
         result = await chosen.handler.call(message, self._await_acknowledgment)
         if result is not None:
-            await self._answers.send(message, result, chosen.answers_to)
+            if chosen.answers_to:
+                await self._answers.publish(chosen.answers_to, result, message.key)
+            if address:
+                await address.send(self._answers, result)
         return result
 
     def _choose(self, message: Message) -> HandlerSubscription | None:

@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
-from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.handler_threads import has_running_threads
 from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.process_end import OwnProcess
@@ -51,20 +50,12 @@ class AppDefinition(NamedTuple):
     max_buffer_bytes: int
 
 
-def check_has_handlers(subscriptions: Sequence[HandlerSubscription]) -> None:
-    """Raise AppError for an app without handlers."""
-    if not subscriptions:
-        raise AppError("this app has no handler: define one with @app.listen('orders') or @app.every('5m')")
-
-
 class AppRunner:
     """Runs the app's workers between `start` and `stop`."""
 
     def __init__(self, plan: AppDefinition, cluster: ClusterPort, process: OwnProcess | None = None) -> None:
-        """process: ends if handlers cannot be stopped; None if it must live on. Raises AppError for an
-        app without handlers.
-        """
-        check_has_handlers(plan.subscriptions)
+        """process: ends if handlers cannot be stopped; None if it must live on."""
+        self.loop = asyncio.get_running_loop()
         self._group = plan.group
         self._cluster = cluster
         self._beside = plan.beside
@@ -87,7 +78,12 @@ class AppRunner:
             for suffix in suffixes
         ]
         self._work: asyncio.Task[None] | None = None
-        self.is_stopping = False
+        self._stopping = asyncio.Event()
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether `stop` was called."""
+        return self._stopping.is_set()
 
     async def start(self) -> None:
         """Start the workers, and wait until they have joined their groups, however long the cluster is unavailable.
@@ -118,7 +114,8 @@ class AppRunner:
                 tasks.create_task(through_outages("work beside the app is interrupted", each.run))
                 for each in self._beside
             ]
-            await asyncio.wait([tasks.create_task(each.run()) for each in self.workers])
+            workers = [tasks.create_task(worker.run()) for worker in self.workers]
+            await (asyncio.wait(workers) if workers else self._stopping.wait())
             for task in beside:
                 task.cancel()
 
@@ -160,7 +157,7 @@ class AppRunner:
 
     async def stop(self) -> None:
         """Let running handlers finish, and commit. Raises the error that stopped the app, if any."""
-        self.is_stopping = True
+        self._stopping.set()
         if not self._task.done():
             for each in self.workers:
                 each.stop()

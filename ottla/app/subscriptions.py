@@ -37,11 +37,15 @@ class HandlerSettings(NamedTuple):
         """The dispatcher's settings."""
         if self.batch:
             return DispatchSettings(self.retry, HandlerLimits(self.batch, together=True))
-        return DispatchSettings(self.retry, HandlerLimits(self.concurrency), delayed=self.step is not None)
+        # In the main topic, a due time is a producer's header, which could hold up a key for ever.
+        is_retry_topic = self.step is not None and self.step.number > 0
+        return DispatchSettings(self.retry, HandlerLimits(self.concurrency), delayed=is_retry_topic)
 
 
 class HandlerSubscription(NamedTuple):
-    """A handler and its topics. answers_to: the topic for return values, "" for none."""
+    """A handler and its topics. answers_to: the topic for return values, "" for none. reply_topics: where requests may
+    have them sent, None if the handler does not reply.
+    """
 
     topics: Sequence[str | re.Pattern[str]]
     handler: Handler | BatchHandler
@@ -50,6 +54,7 @@ class HandlerSubscription(NamedTuple):
     answers_to: str
     suffix: str = ""
     """The suffix of the group id: each retry topic has its own group."""
+    reply_topics: re.Pattern[str] | None = None
 
     def takes(self, topic: str) -> bool:
         """Return whether the handler subscribes to the topic. Patterns do not match an app's internal topics."""
@@ -85,7 +90,7 @@ def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -
     return takers
 
 
-def check_subscriptions(listening: HandlerSubscription) -> HandlerSubscription:
+def check_subscriptions(listening: HandlerSubscription) -> None:
     """Check a subscription. Raises AppError for invalid settings."""
     settings, name = listening.settings, listening.handler.name
     if settings.concurrency < 1:
@@ -96,9 +101,8 @@ def check_subscriptions(listening: HandlerSubscription) -> HandlerSubscription:
         raise AppError(
             f"{name}: ack=Ack(manual=True) does not work with batches, which are acknowledged when the handler returns"
         )
-    if settings.batch and (listening.filter is not None or listening.answers_to):
-        raise AppError(f"{name}: filter= and to= do not work with batches")
-    return listening
+    if settings.batch and (listening.filter is not None or listening.answers_to or listening.reply_topics):
+        raise AppError(f"{name}: filter=, to= and reply= do not work with batches")
 
 
 def with_retry_topics(listening: HandlerSubscription, retry: RetryTopics) -> list[HandlerSubscription]:

@@ -1,11 +1,9 @@
-"""Sends return values of handlers to topics, and replies to requests."""
+"""Sends an app's values to topics."""
 
-import struct
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from ottla.app.handlers.lease import check_lease
-from ottla.app.handlers.message import Message
 from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import checked_headers_size
@@ -13,9 +11,6 @@ from ottla.client.tracing.context import tracing
 from ottla.payloads.encoding import Encoder, Plain
 from ottla.records.record import Header
 from ottla.retries.ports import NewRecord
-
-REPLY_TOPIC, REPLY_PARTITION, CORRELATION = ("kafka_replyTopic", "kafka_replyPartition", "kafka_correlationId")
-"""Headers of Spring's ReplyingKafkaTemplate."""
 
 
 class ValuePublisher:
@@ -26,17 +21,6 @@ class ValuePublisher:
         self._cluster = cluster
         self._encoders = encoders
         self._plain = Plain()
-
-    async def send(self, message: Message, value: Any, topic: str) -> None:
-        """Send a return value with the key of its record, to a topic ("" for none) and as the reply to a request."""
-        if topic:
-            await self.publish(topic, value, message.key)
-        asked_from = message.header(REPLY_TOPIC)
-        if asked_from is not None:
-            header = message.header(REPLY_PARTITION) or b""
-            partition = struct.unpack(">i", header)[0] if len(header) == 4 else None
-            headers = [each for each in message.headers if each[0] == CORRELATION]
-            await self.publish(asked_from.decode(), value, message.key, headers, partition=partition)
 
     async def publish(
         self,

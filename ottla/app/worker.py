@@ -101,7 +101,7 @@ class GroupWorker:
         if not self._member.is_connected:
             return f"group {self._group} does not respond"
         failing = [each.handler for each in self.partitions.counts if each.is_outage]
-        return f"outage: {', '.join(failing)} fails for most keys" if failing else ""
+        return f"outage: {', '.join(failing)} fails for many keys" if failing else ""
 
     @property
     def lags(self) -> list[PartitionLag]:

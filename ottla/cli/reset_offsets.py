@@ -36,6 +36,11 @@ DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show the plan (def
 Execute = Annotated[bool, typer.Option("--execute", help="Apply the plan.")]
 Export = Annotated[bool, typer.Option("--export", help="Print the plan as CSV for --from-file.")]
 
+HANDLERS_NOTE = """The handlers get every record from the new offsets on, in order.
+- Pending retries from there on start again with their first attempt; earlier ones keep waiting.
+- Dead letters stay. If the replay handles the record of one, discard it, or a redrive handles it again.
+- An inbox still skips the messages that it has seen."""
+
 
 def reset_offsets(
     group: Groups = None,
@@ -86,8 +91,20 @@ def reset_offsets(
     )
     several = len({each.group_id for each in found}) > 1
     _show(found, exported(found, with_group=several), export, json)
+    if not execute and not export and not json and common.ask(_has_handlers(bootstrap, found)):
+        echo(HANDLERS_NOTE, err=True)
     if not execute and not dry_run and not export and not json:
         echo("no offset was changed: add --execute to apply the plan", err=True)
+
+
+async def _has_handlers(bootstrap: str, planned: list[Any]) -> bool:
+    """Return whether a group has a retry log for one of the topics that are reset."""
+    from ottla.client.admin import Admin
+    from ottla.retries.topic_names import retry_log
+
+    async with Admin(bootstrap) as admin:
+        topics = {topic.name for topic in await admin.topics()}
+    return any(retry_log(move.group_id, move.where.topic) in topics for move in planned)
 
 
 class RequestedReset(NamedTuple):

@@ -109,7 +109,7 @@ def _retrying(now: GroupFacts) -> Iterable[str]:
         f"`ottla retries list {now.group_id}` says why."
     )
     if is_outage:
-        yield "Its handlers fail for most keys. This is treated as an outage: they pause, and no record is given up."
+        yield "Its handlers fail for many keys. This is treated as an outage: they pause, and attempts do not count."
 
 
 def _gone_topics(now: GroupFacts) -> Iterable[str]:

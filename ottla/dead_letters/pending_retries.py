@@ -1,7 +1,8 @@
 """The records of a group that wait for a retry, as seen by a process that does not handle them."""
 
+import asyncio
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
@@ -14,11 +15,14 @@ from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, Attempts
+from ottla.retries.core.header_escapes import unescape
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import read, without_retry_headers
+from ottla.retries.core.retry_log_records import read
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.ports import Logs, RecordGoneError
+
+POLL_S = 0.2
 
 
 class PendingRetry(NamedTuple):
@@ -110,7 +114,7 @@ class PendingRetries:
         found = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
         if not found or found[0].offset != at:
             raise RecordGoneError(f"record {retry.offset} of {retry.where.topic} no longer waits for a retry")
-        return found[0]._replace(headers=tuple(without_retry_headers(found[0].headers)))
+        return found[0]._replace(headers=unescape(found[0].headers))
 
     async def retry_now(self, retries: Iterable[PendingRetry]) -> None:
         """Have records retried at once, also during an outage."""
@@ -119,6 +123,18 @@ class PendingRetries:
     async def give_up(self, retries: Iterable[PendingRetry]) -> None:
         """Make records dead letters. One that is being handled at the moment becomes one only if it fails."""
         await self._ask(retries, lambda offset: Redrive(given_up=[offset]))
+
+    async def still_waiting(self, retries: Sequence[PendingRetry], max_wait_s: float) -> list[PendingRetry]:
+        """Wait until the app has acted on `give_up`. Returns the records that still wait after `max_wait_s`."""
+        loop, remaining = asyncio.get_running_loop(), list(retries)
+        deadline_s = loop.time() + max_wait_s
+        while remaining and loop.time() < deadline_s:
+            await asyncio.sleep(POLL_S)
+            partitions = dict.fromkeys(retry.where for retry in remaining)
+            waiting = [retry for where in partitions for retry in await self._of_partition(where)]
+            positions = {(retry.where, retry.offset) for retry in waiting if retry.state != "blocked"}
+            remaining = [retry for retry in remaining if (retry.where, retry.offset) in positions]
+        return remaining
 
     async def _ask(self, retries: Iterable[PendingRetry], request: Callable[[int], Redrive]) -> None:
         by_partition: defaultdict[TopicPartition, list[PendingRetry]] = defaultdict(list)

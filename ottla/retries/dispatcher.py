@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from ottla.records.record import Record
@@ -12,7 +13,9 @@ from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.core.engine import RetryEngine
-from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.expiry import is_expired
+from ottla.retries.core.finished_offsets import encode, is_reset
+from ottla.retries.core.handler_health import FAILING_KEYS, HandlerHealth
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
 from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.process_calls import PartitionCalls, ProcessCalls
@@ -20,8 +23,9 @@ from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, Ret
 from ottla.retries.core.retry_log_state import RetryingRecord, RetryLogState
 from ottla.retries.core.retry_topics import due_ms
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
-from ottla.retries.ports import DueClock, Logs, OffsetCommits
+from ottla.retries.ports import DueClock, FencedError, Logs, OffsetCommits, RecordGoneError
 from ottla.retries.record_log_lines import RecordLogLines
+from ottla.retries.record_lookup import RecordLookup
 from ottla.retries.retry_log import RetryLog
 
 log = logging.getLogger("ottla")
@@ -50,7 +54,7 @@ class DispatchSettings(NamedTuple):
 class PartitionState(NamedTuple):
     """The state of a partition. offset: the first one that is neither processed nor in the retry log.
 
-    waiting: the number of records in the retry log. is_outage: the handler fails for most keys.
+    waiting: the number of records in the retry log. is_outage: see `HandlerHealth`.
     """
 
     offset: int
@@ -80,6 +84,7 @@ class Dispatcher:
         self._health = settings.health or HandlerHealth(settings.retry)
         self.lines = RecordLogLines(source, clock, in_app=settings.process is not None)
         """Writes log lines about single records."""
+        self._logs = logs
         self._dead_letters = dead_letters
         self._positions = positions
         self._clock = clock
@@ -99,6 +104,8 @@ class Dispatcher:
         try:
             retry_state = await self._retry_log.claim(position[0], member, topic_id)
             await self._give_up_orphans(retry_state.orphans.values())
+            if is_reset(*position):
+                await self._begin_replay(retry_state, position[0])
         except BaseException:
             # The next claim in this process must read the log from its start, not from where this one has stopped.
             self._retry_log.close()
@@ -115,6 +122,21 @@ class Dispatcher:
         )
         if self._engine.waiting:
             log.info("%s: %d records wait in the retry log", self.source, self._engine.waiting)
+
+    async def _begin_replay(self, retry_state: RetryLogState, offset: int) -> None:
+        """Make the retry log forget the records that the group reads again from this offset. Raises FencedError."""
+        if retry_state.last_offset >= offset or retry_state.closed:
+            source, replayed = RecordLookup(self._logs, self.source.topic, self.source.partition), []
+            for waiting in retry_state.waiting():
+                # A record that retention or compaction has deleted keeps waiting: its copy is the only one.
+                with suppress(RecordGoneError):
+                    if waiting.offset >= offset:
+                        replayed.append((await source.record(waiting.offset)).offset)
+            await self._retry_log.reset(retry_state, replayed)
+            log.info("%s was reset to %d: %d pending retries are read again", self.source, offset, len(replayed))
+        # Without this commit, the next owner would see a reset again, and forget the attempts from now on.
+        if not await self._positions.commit((offset, encode(offset, ()))):
+            raise FencedError(f"{self.source} may belong to another member: the group has not accepted a commit")
 
     async def _give_up_orphans(self, orphans: Iterable[RetryingRecord]) -> None:
         for each in orphans:
@@ -191,6 +213,16 @@ class Dispatcher:
         if self._engine.has_actions:
             self._writer.wake()
 
+    def skipped(self, offset: int) -> None:
+        """Report that a record needs no handling."""
+        self._engine.skipped(offset)
+        self.buffered.release((offset,))
+        self._signal_change()
+
+    def is_expired(self, record: Record) -> bool:
+        """Return whether it is too late to handle a record."""
+        return is_expired(record.headers, self._clock.now_ms())
+
     def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
         up.
@@ -205,9 +237,9 @@ class Dispatcher:
         if self._health.has_outage and not was_outage:
             group = self.source.group
             log.error(
-                "%s: no key succeeds, the last one failed with %s. This is treated as an outage: the handler's records "
-                "are retried until they succeed, and none is given up. %s",
-                *(self.source, reason),
+                "%s: %d keys have failed in a row, the last one with %s. This is treated as an outage: until a record "
+                "succeeds, one is tried at a time, and attempts do not count. %s",
+                *(self.source, FAILING_KEYS, reason),
                 f"`ottla retries list {group}` shows the records, `ottla retries give-up {group}` ends the wait",
             )
         self._writer.release_if_stored(offset)

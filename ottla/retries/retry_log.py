@@ -2,12 +2,15 @@
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Sequence
+
+import msgspec
 
 from ottla.records.record import Record
+from ottla.retries.core.header_escapes import escape, unescape
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.redrive import read as read_redrive
-from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read, without_retry_headers
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.ports import FencedError, Logs, NewRecord
 from ottla.retries.record_lookup import RecordLookup
@@ -41,16 +44,30 @@ class RetryLog:
         self._member, self._source = member, source
         await self._new_claim(committed)
         retry_state = RetryLogState()
-        while retry_state.claim < self._claimed_at:
+        await self._read_into(retry_state, self._claimed_at)
+        self._claim_seen = self._claimed_at
+        return retry_state
+
+    async def reset(self, retry_state: RetryLogState, replayed: Sequence[int]) -> None:
+        """Write that the group was reset, and update the state from `claim`. Raises FencedError.
+
+        replayed: the offsets of the waiting records that the group will read again.
+        """
+        sent = await self.send(RetryLogRecord(RetryRecordType.RESET), value=msgspec.json.encode(replayed))
+        await self._read_into(retry_state, await sent)
+        if retry_state.claim != self._claimed_at:
+            raise FencedError(f"{self!r} was claimed by another member")
+
+    async def _read_into(self, retry_state: RetryLogState, last: int) -> None:
+        at = -1
+        while at < last:
             if not self._seen:
                 self._seen.extend(await self._tail.read())
             record = self._seen.popleft()
-            mark = read(record.headers)
+            at, mark = record.offset, read(record.headers)
             if mark is not None:
-                retry_state.read(record.offset, record.key, mark, record.value)
+                retry_state.read(at, record.key, mark, record.value)
             self.length += 1
-        self._claim_seen = self._claimed_at
-        return retry_state
 
     async def renew_claim(self, committed: int) -> None:
         """Write a new claim, so that the log is valid without the records before it. Returns when the task that waits
@@ -78,13 +95,13 @@ class RetryLog:
         headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
         new = NewRecord(key, value, headers)
         if record is not None:
-            new = NewRecord(record.key, record.value, [*headers, *record.headers], record.timestamp_ms)
+            new = NewRecord(record.key, record.value, [*headers, *escape(record.headers)], record.timestamp_ms)
         return await self._logs.send(self._topic, self._partition, new)
 
     async def record(self, at: int) -> Record:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
         found = await self._copies.record(at)
-        return found._replace(headers=tuple(without_retry_headers(found.headers)))
+        return found._replace(headers=unescape(found.headers))
 
     async def redriven(self) -> tuple[bytes | None, Redrive]:
         """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""

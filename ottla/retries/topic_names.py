@@ -1,31 +1,62 @@
-"""Names of the topics that belong to a group."""
+"""Names of the topics that belong to a group.
+
+Each name begins with `group_prefix`, which no other group's names begin with. So groups share no topic and no ACL.
+"""
 
 import hashlib
 import re
+from collections.abc import Collection
 
 NAME_MAX = 249
 RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE = "retry-log", "dead-letters", "replies", "schedule"
 SUFFIXES = tuple(f".{each}" for each in (RETRY_LOG, DEAD_LETTERS, REPLIES, SCHEDULE))
+GROUP_MAX = 160
+"""The characters of a group's name that its topics show."""
+_PLAIN_GROUP = re.compile(r"\w+([.-]\w+)*", re.ASCII)
+
+
+def group_prefix(group: str) -> str:
+    """Return how the names of a group's topics begin: `shop.` for `shop`, and `shop--eu.` for `shop.eu`.
+
+    A name that cannot be written like this gets three hyphens and a hash.
+    """
+    name = group.replace(".", "--")
+    if len(name) <= GROUP_MAX and _PLAIN_GROUP.fullmatch(group):
+        return f"{name}."
+    return f"{re.sub(r'[^a-zA-Z0-9_]', '-', group[:GROUP_MAX])}---{_digest(group)[:16]}."
+
+
+def group_of(topic: str) -> str | None:
+    """Return the group that one of these topics belongs to; None if the name has only a hash of it."""
+    group = topic.partition(".")[0].replace("--", ".")
+    return group if topic.startswith(group_prefix(group)) else None
+
+
+def copies_of(topic: str, topics: Collection[str]) -> list[str]:
+    """Return the retry logs of a topic among the given ones, and the dead-letter topics of their groups."""
+    prefixes = {f"{name.partition('.')[0]}." for name in topics if name.endswith(RETRY_LOG)}
+    handling = [prefix for prefix in prefixes if _name(prefix, topic, RETRY_LOG) in topics]
+    return [name for prefix in handling for name in (_name(prefix, topic, RETRY_LOG), prefix + DEAD_LETTERS)]
 
 
 def retry_log(group: str, topic: str) -> str:
     """Return the topic in which a topic's failed records wait: it has a partition for each of the source's."""
-    return _name(f"{group}.{topic}", RETRY_LOG)
+    return _name(group_prefix(group), topic, RETRY_LOG)
 
 
 def dead_letters(group: str) -> str:
     """Return the topic for the records that the group has given up, from all its topics: it has one partition."""
-    return _name(group, DEAD_LETTERS)
+    return group_prefix(group) + DEAD_LETTERS
 
 
 def replies(group: str) -> str:
     """Return the topic for the replies to the group's requests: it has one partition."""
-    return _name(group, REPLIES)
+    return group_prefix(group) + REPLIES
 
 
 def schedule(group: str, function: str) -> str:
     """Return the topic for the runs of a scheduled function: it has one partition."""
-    return _name(f"{group}.{function}", SCHEDULE)
+    return _name(group_prefix(group), function, SCHEDULE)
 
 
 def is_schedule(topic: str) -> bool:
@@ -40,10 +71,13 @@ def takes_copies(topic: str) -> bool:
     return topic.endswith((f".{RETRY_LOG}", f".{DEAD_LETTERS}"))
 
 
-def _name(wanted: str, ending: str) -> str:
+def _name(prefix: str, wanted: str, ending: str) -> str:
     """Build a valid topic name. Invalid characters are replaced; a hash then keeps the names distinct."""
-    name = re.sub(r"[^a-zA-Z0-9._-]", "-", wanted)
-    if name != wanted or len(name) + len(ending) + 1 > NAME_MAX:
-        digest = hashlib.sha256(wanted.encode()).hexdigest()[:8]
-        name = f"{name[: NAME_MAX - len(ending) - len(digest) - 2]}-{digest}"
-    return f"{name}.{ending}"
+    name, room = re.sub(r"[^a-zA-Z0-9._-]", "-", wanted), NAME_MAX - len(prefix) - len(ending) - 1
+    if name != wanted or len(name) > room:
+        name = f"{name[: room - 9]}-{_digest(wanted)[:8]}"
+    return f"{prefix}{name}.{ending}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()

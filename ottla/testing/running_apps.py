@@ -30,7 +30,7 @@ SENDER_S = 5.0
 
 
 class RunningApps:
-    """Runs apps on an event loop of their own. All methods but the constructor must be called there.
+    """Runs apps on an event loop of their own. Call all methods but `enter` and `exit` there.
 
     The loop lives as long as the process, because objects that are created at import, such as the engine of a database,
     belong to the loop in which they are first used.
@@ -42,6 +42,7 @@ class RunningApps:
         self._channels = MemoryChannels(loop)
         self._open = 0
         self._runners: dict[App, AppRunner] = {}
+        self._entered: set[App] = set()
 
     @property
     def cluster(self) -> MemoryCluster:
@@ -54,7 +55,7 @@ class RunningApps:
         """
         if not self._open:
             self._channels.cluster = MemoryCluster()
-            process_channels.current = self._channels
+            process_channels.current, App.test_host = self._channels, self
         self._open += 1
         try:
             self._runners[app] = await app.serve(self.cluster)
@@ -71,11 +72,23 @@ class RunningApps:
         finally:
             self._closed()
 
+    async def enter(self, app: App) -> None:
+        """Start an app for `async with app`, unless a `TestApp` runs it."""
+        if app not in self._runners:
+            await self.thread.run_beside(self.start(app))
+            self._entered.add(app)
+
+    async def exit(self, app: App) -> None:
+        """Stop an app that `enter` has started."""
+        if app in self._entered:
+            self._entered.remove(app)
+            await self.thread.run_beside(self.stop(app))
+
     def _closed(self) -> None:
         self._open -= 1
         if not self._open:
             self.cluster.discard_delayed()
-            process_channels.current = BROKERS
+            process_channels.current, App.test_host = BROKERS, None
 
     async def topic(self, name: str, partitions: int) -> str:
         """Give a topic several partitions."""

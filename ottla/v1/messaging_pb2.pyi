@@ -74,8 +74,8 @@ class PublishRequest(_message.Message):
     topic: _builtins.str
     request_id: _builtins.str
     """A new UUID for each request (AIP-155). A request that is repeated within five minutes, at any node, is appended
-    once; the same id with other records is rejected. A partition remembers its last 100,000 requests. Without an id,
-    retries may duplicate records.
+    once; the same id with other records is rejected. Each principal has its own ids. A partition remembers its last
+    100,000 requests. Without an id, retries may duplicate records.
     """
     partition: _builtins.int
     """If absent, the key determines the partition, as with Kafka clients. Records without a key are assigned by the

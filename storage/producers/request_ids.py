@@ -13,6 +13,9 @@ from collections.abc import Iterable, Iterator
 from struct import Struct
 from typing import NamedTuple
 
+from ottla.records.batch import HEADER_BYTES
+from ottla.records.buffer import Buffer
+
 FIRST_ID = 2**62
 """Producer ids from here on belong to requests; the controller never allocates them."""
 KEPT_MS = 5 * 60_000
@@ -26,11 +29,24 @@ CHAPTER_MS = KEPT_MS // 5
 # A row of ProducerStates.encode as valid msgpack, with all numbers in full width: producer id, epoch 0, time, and one
 # mark: first sequence 0, last sequence, first offset, last offset.
 _ROW = Struct(">2sQ2sq4sIsQsQ")
+# Of a batch's header: the length after the first 12 bytes, the magic number and the producer id.
+_HEADER = Struct(">8xi4xb26xq")
 
 
 def id_of(request_id: str) -> int:
     """Return the producer id of a request: 62 bits of SHA-256."""
     return FIRST_ID | int.from_bytes(hashlib.sha256(request_id.encode()).digest()[:8]) >> 2
+
+
+def has_request_id(batches: Buffer) -> bool:
+    """Return whether one of these batches, which are not validated yet, has the producer id of a request."""
+    at = 0
+    while at + HEADER_BYTES <= len(batches):
+        length, magic, producer_id = _HEADER.unpack_from(batches, at)
+        if magic == 2 and producer_id >= FIRST_ID:
+            return True
+        at += max(12 + length, HEADER_BYTES)
+    return False
 
 
 class KeptRequest(NamedTuple):

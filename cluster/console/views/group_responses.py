@@ -16,7 +16,7 @@ class GroupSummary(Struct, frozen=True):
     state: with Kafka's name. lag: records. lag_s: the age of the oldest record that the group has not committed.
     lag_change_per_s, consumed_per_s: records, over the last half minute. caught_up_in_s: None unless the lag falls.
     stuck: a partition has had lag for that long, and its committed offset has not moved. retries: records that wait
-    for a retry. is_outage: the handlers fail for most keys. dead_letters: those that wait for a decision.
+    for a retry. is_outage: the handlers fail for many keys. dead_letters: those that wait for a decision.
     unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
     """

@@ -159,7 +159,7 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
     why, page = f"`ottla groups describe {argument}` says why.", f"/groups/{in_url}"
     behind = _count(group.lag or 0, "record")
     if group.is_outage:
-        text = f"The handlers of group {name} fail for most keys."
+        text = f"The handlers of group {name} fail for many keys."
         yield Problem(
             "critical", text, f"`ottla retries list {argument}` shows the errors.", f"/retries?group={in_url}"
         )

@@ -109,9 +109,9 @@ class GrpcPublish:
         due = due_of(request, now_ms)
         partitions = await self._handler.partitions(caller, request.topic)
         if len(request.records) <= MAX_RECORDS_PER_STEP and request.ByteSize() <= MAX_BYTES_PER_STEP:
-            found = _packed(request, partitions, now_ms, due)
+            found = _packed(caller, request, partitions, now_ms, due)
         else:
-            found = await run_in_cpu_thread(_packed, request, partitions, now_ms, due)
+            found = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
         for each in found:
             if due is None:
                 await self._handler.check_size(each.topic, each.batch)
@@ -147,10 +147,12 @@ def _check(request: pb.PublishRequest) -> None:
         )
 
 
-def _packed(request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTime | None) -> list[PartitionPublish]:
+def _packed(
+    caller: Caller, request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTime | None
+) -> list[PartitionPublish]:
     """Encode one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
     stamp_ms = now_ms if due is None else due.wall_ms
-    producer_id = id_of(request.request_id or uuid4().hex)
+    producer_id = id_of(f"{len(caller.principal)} {caller.principal} {request.request_id or uuid4().hex}")
     fixed = request.partition if request.HasField("partition") else None
     if fixed is not None and not 0 <= fixed < partitions:
         raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")

@@ -24,7 +24,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
-from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService, PublishedBatches
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.storage.errors import BatchTooLargeError
@@ -140,7 +140,7 @@ class PublishLeader:
         results: list[Produced] = []
         yield_budget = YieldBudget()
         for batch in sent.batches:
-            part = (PartitionBatches(sent.topic, sent.partition, batch),)
+            part = (PublishedBatches(sent.topic, sent.partition, batch),)
             if self._produce.needs_steps(sent.caller, part):
                 results += await self._produce.append_records_in_steps(sent.caller, part, ACKS_ALL)
             else:

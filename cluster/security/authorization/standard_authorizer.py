@@ -11,7 +11,8 @@ from ottla.cluster.security.authorization.acl_rules import AccessDecision, Acces
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.security.caller import THIS_BROKER, Caller
-from ottla.kraft.metadata.acls import EVERY_USER, Acl, Operation, ResourceKind
+from ottla.kraft.metadata.acls import CLUSTER_NAME, EVERY_USER, Acl, Operation, ResourceKind
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
 
 CACHED_MAX = 50_000
@@ -24,6 +25,7 @@ RELATED_MAX = 100
 
 SUPER_USER = AccessDecision(True, "the principal is in super.users")
 ONLY_SUPER_USERS = AccessDecision(False, "only a super user may change a super user")
+NEEDS_CLUSTER_RIGHT = AccessDecision(False, f"{DELAYS_TOPIC} has records of all topics, and needs ALTER on the cluster")
 
 
 class Denial(NamedTuple):
@@ -45,6 +47,16 @@ class AccessExplanation(NamedTuple):
 def is_broker(caller: Caller) -> bool:
     """Return whether a node acts for itself. A client may have the same principal, but it always has a listener."""
     return not caller.listener and caller.principal == THIS_BROKER.principal
+
+
+def _decide(rules: AclRules, question: AccessQuestion) -> AccessDecision:
+    """Apply the ACLs. Only a principal that may change them, and so could read any topic, reads delayed records."""
+    decision = rules.decide_access(question)
+    principal, host, operation, kind, name = question
+    if decision.allowed and (name, operation, kind) == (DELAYS_TOPIC, Operation.READ, ResourceKind.TOPIC):
+        alter = AccessQuestion(principal, host, Operation.ALTER, ResourceKind.CLUSTER, CLUSTER_NAME)
+        return decision if rules.decide_access(alter).allowed else NEEDS_CLUSTER_RIGHT
+    return decision
 
 
 class StandardAuthorizer:
@@ -111,7 +123,7 @@ class StandardAuthorizer:
         if question.principal in self._super_users:
             return AccessExplanation(SUPER_USER, ())
         rules = self._newest_rules()
-        decision = rules.decide_access(question)
+        decision = _decide(rules, question)
         related = (
             Acl(pattern, entry)
             for pattern in rules.patterns_for(question.kind, question.name)
@@ -131,7 +143,7 @@ class StandardAuthorizer:
             return allowed
         rules = self._newest_rules()
         question = AccessQuestion(principal, caller.host, operation, kind, name or "")
-        allowed = rules.allows_some_name(question) if name is None else rules.decide_access(question).allowed
+        allowed = rules.allows_some_name(question) if name is None else _decide(rules, question).allowed
         if len(question.name) <= CACHED_NAME_MAX:
             if len(self._answers) >= CACHED_MAX:
                 self._answers.clear()
@@ -152,4 +164,4 @@ class StandardAuthorizer:
         if question == self._reported and now_s - self._reported_s < REPEATED_S:
             return
         self._reported, self._reported_s = question, now_s
-        self.on_denial.run(Denial(caller, request, question, self._rules.decide_access(question)))
+        self.on_denial.run(Denial(caller, request, question, _decide(self._rules, question)))

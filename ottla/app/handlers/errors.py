@@ -26,6 +26,12 @@ class NoReplyError(OttlaError, TimeoutError):
     code = ErrorCode.REQUEST_TIMED_OUT
 
 
+class ReplyError(OttlaError):
+    """The handler of a request has given it up."""
+
+    code = ErrorCode.UNKNOWN_SERVER_ERROR
+
+
 class RetryLater(Exception):  # noqa: N818 - it is a request, not an error
     """Retries the record later: `raise RetryLater("30s")`. Without a time, the backoff of the handler's Retry
     applies.

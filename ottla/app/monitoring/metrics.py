@@ -24,6 +24,8 @@ class HandlerCounts(msgspec.Struct):
     """Failed attempts."""
     retried: int = 0
     given_up: int = 0
+    filtered: int = 0
+    expired: int = 0
     total_ns: int = 0
     calls: list[int] = msgspec.field(default_factory=lambda: [0] * Durations.SIZE)
     """The number of calls by duration, as in `Durations`."""
@@ -50,6 +52,8 @@ class HandlerCounts(msgspec.Struct):
         self.failed += other.failed
         self.retried += other.retried
         self.given_up += other.given_up
+        self.filtered += other.filtered
+        self.expired += other.expired
         self.total_ns += other.total_ns
         self.calls = [one + another for one, another in zip(self.calls, other.calls, strict=True)]
 

@@ -19,9 +19,11 @@ _HANDLER_METRICS: list[tuple[str, MetricKind, str, Callable[[HandlerCounts], flo
         "Records that went to the dead letters, or to the next retry topic.",
         lambda each: each.given_up,
     ),
+    ("records_filtered_total", COUNTER, "Records that no filter has accepted.", lambda each: each.filtered),
+    ("records_expired_total", COUNTER, "Records that had expired before their turn.", lambda each: each.expired),
     ("records_in_flight", GAUGE, "Records that handlers are working on.", lambda each: each.in_flight),
     ("records_waiting_for_retry", GAUGE, "Records that have failed and wait.", lambda each: each.waiting),
-    ("handler_outage", GAUGE, "1 if the handler fails for most keys, so that it pauses.", lambda each: each.is_outage),
+    ("handler_outage", GAUGE, "1 if ten keys fail in a row, so that the handler pauses.", lambda each: each.is_outage),
 ]
 
 

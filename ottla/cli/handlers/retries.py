@@ -14,6 +14,8 @@ from ottla.cli.terminal import echo
 if TYPE_CHECKING:
     from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry
 
+GIVE_UP_WAIT_S = 5.0
+
 app = typer.Typer(no_args_is_help=True, help="Show, retry and give up the records of a group that wait for a retry.")
 
 Number = Annotated[int, typer.Argument(metavar="NUMBER", help="The offset from `ottla retries list`.", min=0)]
@@ -121,18 +123,24 @@ def give_up(
     """
     from ottla.dead_letters.pending_retries import pending_retries
 
-    async def work() -> int:
+    async def work() -> "tuple[int, list[PendingRetry]]":
         async with pending_retries(group, bootstrap) as retries:
             found = await _find(retries, number, topic, partition)
             if len(found) > 1 and not yes:
                 _confirm(group, len(found))
             await retries.give_up(found)
-            return len(found)
+            return len(found), await retries.still_waiting(found, GIVE_UP_WAIT_S)
 
-    count = common.run(work())
-    common.report(
-        json, {"given_up": count}, f"{_count_text(count)} of group {group} given up: see `ottla dead-letters list`"
-    )
+    count, waiting = common.run(work())
+    done = count - len(waiting)
+    lines = [f"{_count_text(done)} of group {group} given up: see `ottla dead-letters list`"]
+    if waiting:
+        topics = ", ".join(sorted({retry.where.topic for retry in waiting}))
+        lines.append(
+            f"{_count_text(len(waiting))} not given up yet. The request is stored, and a member of the group carries "
+            f"it out when it reads {topics}. If no handler listens there any more, run one that raises DeadLetter"
+        )
+    common.report(json, {"given_up": done, "requested": len(waiting)}, *lines)
 
 
 async def _find(

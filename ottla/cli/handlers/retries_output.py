@@ -27,8 +27,8 @@ def print_list(group: str, retries: Sequence[PendingRetry], now_ms: int) -> None
     )
     if any(each.state == OUTAGE for each in retries):
         echo(
-            "The handler fails for most keys. This is treated as an outage: one record at a time is tried, and none is "
-            f"given up; `ottla retries give-up {group}` does so."
+            "Many keys fail in a row. This is treated as an outage: one record at a time is tried, and attempts do not "
+            f"count; `ottla retries give-up {group}` makes the records dead letters."
         )
 
 

@@ -8,6 +8,8 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.security import acl_options as options
+from ottla.cli.security import readable_copies
+from ottla.cli.terminal import echo
 from ottla.client.security.acl_roles import acl_operation
 from ottla.v1 import admin_pb2 as pb
 
@@ -60,6 +62,13 @@ def add(
         raise typer.BadParameter(reason)
     ask_admin(bootstrap, lambda admin: admin.create_acls(acls))
     options.print_acls(acls, json=json, done="added")
+    for acl in filter(readable_copies.denies_reading, acls):
+        _warn_of_copies(bootstrap, acl)
+
+
+def _warn_of_copies(bootstrap: str, denied: pb.Acl) -> None:
+    for line in ask_admin(bootstrap, lambda admin: readable_copies.warnings(admin, denied)):
+        echo(line, err=True)
 
 
 @app.command()
@@ -157,6 +166,8 @@ def explain(
     found = ask_admin(bootstrap, lambda admin: admin.explain_access(principal, operation, *resources[0], host=host))
     _print_explanation(wanted, found, json=json)
     if not found.allowed:
+        if (wanted.operation, wanted.resource_type) == (pb.ACL_OPERATION_READ, pb.ACL_RESOURCE_TYPE_TOPIC):
+            _warn_of_copies(bootstrap, pb.Acl(principal=principal, resource_name=wanted.resource_name, host=host))
         raise typer.Exit(1)
 
 

@@ -72,7 +72,7 @@ def handler_acls(
         acls += allowing_acls(principal, CONSUMING, TOPIC, topic, prefixed=prefixed)
         retry_log, is_pattern = topic_names.retry_log(group, topic), prefixed or topic == "*"
         if is_pattern:
-            retry_log = retry_log[: len(f"{group}.{topic if prefixed else ''}")]
+            retry_log = retry_log[: len(topic_names.group_prefix(group) + (topic if prefixed else ""))]
         acls += allowing_acls(principal, OWN_LOG, TOPIC, retry_log, prefixed=is_pattern)
     for function in schedules:
         schedule = topic_names.schedule(group, function)

@@ -46,7 +46,8 @@ class HandlerTopics:
         """Return the groups that have a dead-letter topic, including deleted groups."""
         known = {topic_names.dead_letters(each.group_id): each.group_id for each in await admin.groups()}
         suffix = f".{topic_names.DEAD_LETTERS}"
-        return sorted(known.get(name, name.removesuffix(suffix)) for name in self.topics if name.endswith(suffix))
+        groups = {known.get(name) or topic_names.group_of(name) for name in self.topics if name.endswith(suffix)}
+        return sorted(group for group in groups if group and self.dead_letter_topic(group))
 
 
 class HandlerTopicCache:

@@ -21,8 +21,8 @@ class Attempts(NamedTuple):
 
     calls: of the handler so far. due_ms: when the next call is due. how: the state after the last call, see above.
     excused: calls that do not count, because of an outage or because another record may have crashed the process.
-    failed_ms: the first failure. crashes: how many of the last calls ended with their process. proven: whether most
-    other keys that the handler has tried since the first failure have succeeded. reason: the last failure.
+    failed_ms: the first failure. crashes: how many of the last calls ended with their process. proven: whether
+    another key has succeeded since the first failure. reason: the last failure.
     """
 
     calls: int = 0

@@ -6,12 +6,14 @@ tools can read them. A dead letter is identified by its offset in the topic, its
 by their numbers; the last decision about a dead letter counts.
 """
 
+import re
 import struct
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
 from ottla.records.record import Header
+from ottla.retries.core.header_escapes import escape, unescape
 
 PREFIX = "kafka_dlt-"
 DECISION = "ottla-dead-letters-decision"
@@ -23,6 +25,7 @@ TIMESTAMP = "ottla-dead-letters-timestamp"
 """The timestamp of an edited record, as text."""
 MESSAGE_MAX, TRACE_MAX = 1_000, 10_000
 _EXCEPTION = ("fqcn", "message", "stacktrace")
+_SPRING_SUFFIX = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
 
 
 class RecordOrigin(NamedTuple):
@@ -117,12 +120,12 @@ class DeadLetterDecision(NamedTuple):
 
 
 def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason: FailureReason) -> list[Header]:
-    """Return the headers of a dead letter. A record that was given up before keeps its first origin."""
-    kept = [each for each in headers if not each[0].startswith(PREFIX) and each[0] != READ_FROM]
+    """Return the headers of a dead letter. A record of another dead-letter topic keeps its first origin."""
     first: list[Header] = []
-    if _origin(dict(headers)) is not None:
+    earlier = _origin(dict(headers))
+    if earlier is not None and has_dead_letters_of(origin.topic, earlier.topic):
         position = f"{origin.topic} {origin.partition} {origin.offset}".encode()
-        first = [*_first_origin(headers), (READ_FROM, position)]
+        first = [*_origin_headers(earlier), (READ_FROM, position)]
     fields = {
         "exception-fqcn": reason.exception,
         "exception-message": reason.message[:MESSAGE_MAX],
@@ -130,7 +133,7 @@ def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason:
         "attempts": str(reason.attempts),
     }
     return [
-        *kept,
+        *escape(headers),
         *(first or _origin_headers(origin)),
         *((PREFIX + name, text.encode()) for name, text in fields.items() if text),
     ]
@@ -142,7 +145,7 @@ def decision_headers(
     """Return the headers of a decision about dead letters. headers, timestamp_ms: those of the edited record."""
     numbers = ",".join(map(str, about)).encode()
     stamp = [] if timestamp_ms < 0 else [(TIMESTAMP, str(timestamp_ms).encode())]
-    return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, *headers]
+    return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, *escape(headers)]
 
 
 def read(
@@ -152,11 +155,10 @@ def read(
     found = dict(headers)
     try:
         if DECISION in found:
-            kept = tuple(each for each in headers if each[0] not in (DECISION, ABOUT, TIMESTAMP))
             verdict = DeadLetterVerdict(_text(found, DECISION))
             about = tuple(map(int, _text(found, ABOUT).split(",")))
             stamp_ms = int(_text(found, TIMESTAMP) or -1)
-            return DeadLetterDecision(number, verdict, about, key, value, kept, timestamp_ms, stamp_ms)
+            return DeadLetterDecision(number, verdict, about, key, value, unescape(headers), timestamp_ms, stamp_ms)
         origin = _origin(found)
         attempts = int(_text(found, f"{PREFIX}attempts") or 0)
         read_from = _read_from(found)
@@ -165,16 +167,18 @@ def read(
     if origin is None:
         return None
     exception, message, trace = (_text(found, f"{PREFIX}exception-{name}") for name in _EXCEPTION)
-    own = [each for each in headers if not each[0].startswith(PREFIX) and each[0] != READ_FROM]
-    if read_from is not None:
-        # The record had these headers when the group read it.
-        own += _first_origin(headers)
     reason = FailureReason(exception, message, trace, attempts)
-    return DeadLetterRecord(number, origin, reason, key, value, tuple(own), timestamp_ms, read_from)
+    return DeadLetterRecord(number, origin, reason, key, value, unescape(headers), timestamp_ms, read_from)
 
 
-def _first_origin(headers: Sequence[Header]) -> list[Header]:
-    return [each for each in headers if each[0].startswith(f"{PREFIX}original-")]
+def is_retry_topic_of(topic: str, origin: str) -> bool:
+    """Return whether a topic has one of Spring Kafka's names for the retries or dead letters of another one."""
+    return topic.startswith(origin) and _SPRING_SUFFIX.fullmatch(topic, len(origin)) is not None
+
+
+def has_dead_letters_of(topic: str, origin: str) -> bool:
+    """Return whether a topic may hold dead letters of another one. Elsewhere, any producer can name an origin."""
+    return topic.endswith(".dead-letters") or is_retry_topic_of(topic, origin)
 
 
 def _origin(found: Mapping[str, bytes | None]) -> RecordOrigin | None:

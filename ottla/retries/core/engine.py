@@ -35,6 +35,8 @@ from ottla.retries.core.source_progress import SourceProgress
 
 WAITING_MAX = 100_000
 """The maximum number of unfinished records, each of half a kilobyte; beyond it, the partition stops fetching."""
+UNLIMITED_PAUSE_MS = 1000
+"""Replaces a delay of 0 while the number of attempts is unlimited."""
 
 
 class RetryEngine:
@@ -159,9 +161,6 @@ class RetryEngine:
         """How many more records the engine accepts."""
         if self._is_full:
             return 0
-        if self._health.is_outage and (self._first.waiting or self._scheduler.has_untried or self._health.is_general):
-            # Records are only needed to find out whether other keys succeed.
-            return 0
         return self._limits.window - self._progress.unfinished
 
     @property
@@ -237,15 +236,13 @@ class RetryEngine:
             return
         self._calls.end()
         self._progress.finish(offset)
-        if self._health.needs_successes:
-            self._health.succeeded(self._name(call[0], offset), call[1])
-        if self._chosen:
-            self._chosen_succeeded(offset, *call)
+        self._health.succeeded(call[1])
+        if offset in self._chosen:
+            self._chosen.pop(offset).succeeded(call[1])
 
-    def _chosen_succeeded(self, offset: int, key: bytes | None, began_ms: int) -> None:
-        health = self._chosen.pop(offset, None)
-        if health is not None and health.needs_successes:
-            health.succeeded(self._name(key, offset), began_ms)
+    def skipped(self, offset: int) -> None:
+        """Note that a record is finished without a call of the handler, which says nothing about an outage."""
+        self._finish(self._end_unsuccessful(offset))
 
     def batch_succeeded(self, offsets: range) -> None:
         """Note that the handler returned for all records of `begin_batch`."""
@@ -256,16 +253,16 @@ class RetryEngine:
             return
         self._calls.end(len(keys))
         self._progress.finish(offsets.start, len(keys))
-        if self._health.needs_successes:
-            for name in dict.fromkeys(map(self._name, keys, offsets)):
-                self._health.succeeded(name, began_ms)
+        self._health.succeeded(began_ms)
 
     def _queued_succeeded(self, item: PendingRecord) -> None:
         self._scheduler.end(item)
-        if self._health.needs_successes:
-            self._health.succeeded(self._name(item.queue.key, item.offset), item.began_ms)
-        if self._chosen:
-            self._chosen_succeeded(item.offset, item.queue.key, item.began_ms)
+        self._health.succeeded(item.began_ms)
+        if item.offset in self._chosen:
+            self._chosen.pop(item.offset).succeeded(item.began_ms)
+        self._finish(item)
+
+    def _finish(self, item: PendingRecord) -> None:
         items = item.queue.items
         behind = items[1] if len(items) > 1 else None
         if item.stage is IN_RETRY_LOG or item.stored is not None:
@@ -287,31 +284,24 @@ class RetryEngine:
         """Note that the handler raised an exception. Returns whether the record is given up."""
         health = self._chosen.get(offset, self._health)
         item = self._end_unsuccessful(offset)
+        if item.tries.failed_ms < 0:
+            item.successes_before = health.successes
         item.tries = item.tries.failed(now_ms, failure.reason)
-        if failure.after_ms is not None:
-            health.postponed()
-        elif not failure.non_retryable:
-            name = self._name(item.queue.key, item.offset)
-            health.failed(name, item.began_ms, now_ms)
+        # If other keys have succeeded since a record first failed, its failures are no sign of an outage.
+        if failure.after_ms is None and not failure.non_retryable and not self._is_proven(item, health):
+            health.failed(self._name(item))
             # The bad records of a rarely chosen handler accumulate. Their retries must not pause the other handlers.
-            if health is not self._health and (item.tries.calls == 1 or self._health.is_outage):
-                self._health.failed(name, item.began_ms, now_ms)
+            if item.tries.calls == 1:
+                self._health.failed(self._name(item))
+        if health.is_outage:
+            item.tries = item.tries._replace(excused=item.tries.excused + 1, how=OUTAGE)
         is_final = failure.non_retryable or item.unwanted
         if is_final or (not failure.in_batch and self._is_given_up(item, health, now_ms, failure.undecodable)):
             self._moves.give_up(item)
-            if health is not self._health and not is_final:
-                health.end_outage()
             return True
-        pause_ms = failure.after_ms
-        if pause_ms is None:
-            # Calls that do not count prolong the pause, too, until the handler pauses as a whole.
-            calls = item.tries.counted if self._health.is_outage else item.tries.counted or item.tries.calls
-            pause_ms = self._retry.backoff.after(max(1, calls))
-            if self._health.is_outage:
-                pause_ms = max(pause_ms, self._health.pause_ms)
-                self._scheduler.paused_until_ms = now_ms + pause_ms
-            elif health.is_outage:
-                pause_ms = pause_ms or health.pause_ms
+        pause_ms = self._retry.backoff.after(item.tries.calls) if failure.after_ms is None else failure.after_ms
+        if not failure.in_batch and (health.is_outage or item.tries.counted >= self._retry.attempts):
+            pause_ms = pause_ms or UNLIMITED_PAUSE_MS
         item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
         if failure.kept or item.stage is IN_RETRY_LOG or item.stored is not None:
             self._writes.note_attempts(item)
@@ -321,30 +311,22 @@ class RetryEngine:
     def _is_given_up(self, item: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
         """Return whether a record is given up that has failed, or has crashed its process.
 
-        It is, if it has no attempts left and most other keys that were tried since its first failure have succeeded.
-        If not, the handler itself fails: this is an outage, in which attempts do not count.
+        It is, if it has no attempts left and the handler works for other keys, or after the outage timeout.
         """
-        tries = item.tries
-        others_succeed = health.others_succeed(self._name(item.queue.key, item.offset), tries.failed_ms)
-        if others_succeed is not None:
-            item.tries = tries = tries._replace(proven=others_succeed)
-        is_last = tries.counted >= self._retry.attempts
-        if others_succeed is False:
-            # This is an outage that nobody has noticed yet.
-            is_last = tries.calls >= self._retry.attempts
-            item.tries = tries = tries._replace(excused=tries.calls)
-        if tries.proven:
-            return is_last or undecodable
-        if is_last:
-            health.begin_outage(now_ms)
-        if not health.is_outage:
-            return False
-        item.tries = tries._replace(excused=tries.calls, how=OUTAGE)
-        return tries.calls >= self._retry.attempts and health.is_too_long(tries.failed_ms, now_ms)
+        tries, retry = item.tries, self._retry
+        if self._is_proven(item, health) and not health.is_outage and (undecodable or tries.counted >= retry.attempts):
+            return True
+        return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
 
-    def _name(self, key: bytes | None, offset: int) -> Hashable:
+    def _is_proven(self, item: PendingRecord, health: HandlerHealth) -> bool:
+        """Return whether other keys have succeeded since a record first failed, and note it for later owners."""
+        if not item.tries.proven and health.has_succeeded_since(item.tries.failed_ms, item.successes_before):
+            item.tries = item.tries._replace(proven=True)
+        return item.tries.proven
+
+    def _name(self, item: PendingRecord) -> Hashable:
         """Return what distinguishes the record's key from those of other partitions."""
-        return (id(self), offset) if key is None else key
+        return (id(self), item.offset) if item.queue.key is None else item.queue.key
 
     def await_acknowledgment(self, offset: int, *, has_memory: bool) -> int:
         """Note that the handler has returned, and settles the record later. Returns how many such records there are if
@@ -410,6 +392,7 @@ class RetryEngine:
                     item.queue.follows = AfterDeadLetter.CLOSED
                 self._moves.over(item)
             case SendToDeadLetters():
+                self._health.forget(self._name(item))
                 self._moves.given_up(item, follows=act.follows)
 
     def moved(self, offset: int, place: RecordLocation) -> None:

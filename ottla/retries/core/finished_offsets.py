@@ -2,15 +2,14 @@
 
 Handlers of different keys finish in any order, and a group commits one offset: the lowest that is not finished.
 Without this metadata, the records finished beyond it would run again after a crash.
+
+The metadata also repeats the committed offset. A commit without that comes from a tool that has reset the group.
 """
 
 import base64
 import binascii
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
-
-MAGIC = "ottla1:"
-"""Metadata with another prefix was not written by Ottla and is ignored."""
 
 
 class OffsetRange(NamedTuple):
@@ -74,22 +73,27 @@ class FinishedOffsets:
 
 
 def encode(committed: int, spans: Iterable[OffsetRange], summary: str = "") -> str:
-    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata; "" if empty."""
+    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata."""
     numbers = bytearray()
     at = committed
     for span in spans:
         _put(numbers, span.start - at)
         _put(numbers, span.end - span.start)
         at = span.end
-    return MAGIC + base64.b64encode(numbers).decode() + summary if numbers or summary else ""
+    return _prefix(committed) + base64.b64encode(numbers).decode() + summary
+
+
+def is_reset(committed: int, metadata: str) -> bool:
+    """Return whether a position does not come from `encode`: the group is new, or a tool has reset its offset."""
+    return not metadata.startswith(_prefix(committed))
 
 
 def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
     """Decode metadata from `encode`. Returns nothing for foreign or damaged metadata: the records then run again."""
-    if not metadata.startswith(MAGIC):
+    if is_reset(committed, metadata):
         return ()
     try:
-        numbers = _numbers(base64.b64decode(metadata[len(MAGIC) :].partition(";")[0], validate=True))
+        numbers = _numbers(base64.b64decode(metadata.removeprefix(_prefix(committed)).partition(";")[0], validate=True))
     except (binascii.Error, ValueError):
         return ()
     found = []
@@ -100,6 +104,10 @@ def decode(committed: int, metadata: str) -> Sequence[OffsetRange]:
         found.append(OffsetRange(at + gap, at + gap + length))
         at = found[-1].end
     return found
+
+
+def _prefix(committed: int) -> str:
+    return f"ottla1:{committed}:"
 
 
 def _put(target: bytearray, number: int) -> None:

@@ -48,6 +48,8 @@ class PendingRecord(msgspec.Struct, eq=False):
     stored: Attempts | None = None
     """The attempts in the retry log while the handler runs, if any were written."""
     began_ms: int = 0
+    successes_before: int = 0
+    """`HandlerHealth.successes` at the first failure, if that was in this process."""
     runs: bool = False
     called: bool = False
     unacknowledged: bool = False

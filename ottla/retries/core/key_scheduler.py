@@ -44,8 +44,6 @@ class KeyScheduler:
         self.unacknowledged = 0
         """The number of records whose handlers have returned without settling them."""
         self._suspect: KeyQueue | None = None
-        self.paused_until_ms = 0
-        """During an outage: when the next record may be tried, unless one succeeds before."""
 
     def schedule(self, queue: KeyQueue) -> None:
         """Queue a key whose first record waits only until it is due."""
@@ -70,7 +68,7 @@ class KeyScheduler:
             self.advance_to(now_ms)
         if self._suspect is not None:
             return self._next_alone(self._suspect, now_ms)
-        if not self._calls.may_begin or self._calls.running >= self._slots(now_ms):
+        if not self._calls.may_begin or self._calls.running >= self._slots:
             return None
         while (queue := self._choose()) is not None:
             item = self._idle(queue)
@@ -154,11 +152,6 @@ class KeyScheduler:
         return bool(self._ready or self._due or self._ready_retries or self._urgent or self._suspect)
 
     @property
-    def has_untried(self) -> bool:
-        """Whether keys wait that have not failed."""
-        return bool(self._ready)
-
-    @property
     def next_retry_ms(self) -> int:
         """When the next key is due that waits for a time, 0 if there is none."""
         return self._due[0][0] if self._due else 0
@@ -170,23 +163,15 @@ class KeyScheduler:
             return NEVER_MS
         if self._suspect is not None:
             return self._calls.hold_ends_ms
-        due_ms = self._due[0][0] if self._due else NEVER_MS
-        if self._health.is_outage and not self._health.successes:
-            if self._calls.running:
-                return NEVER_MS
-            if self._ready or self._ready_retries:
-                return self.paused_until_ms
-            return max(due_ms, self.paused_until_ms)
-        return due_ms
+        return self._due[0][0] if self._due else NEVER_MS
 
     def _push(self, queue: KeyQueue) -> None:
         (self._ready_retries if queue.in_retry_log else self._ready).append(queue)
 
-    def _slots(self, now_ms: int) -> int:
-        if self._health.is_outage and not self._urgent:
-            slots = 1 + self._health.successes if self._health.successes else int(now_ms >= self.paused_until_ms)
-            return min(slots, self._limits.concurrency)
-        return 1 if self._careful else self._limits.concurrency
+    @property
+    def _slots(self) -> int:
+        is_paused = self._health.is_outage and not self._urgent
+        return 1 if is_paused or self._careful else self._limits.concurrency
 
     def _choose(self) -> KeyQueue | None:
         """Choose the next key. Keys in the retry log get at most half of the slots, because their handlers may fail

@@ -6,14 +6,12 @@ from collections.abc import Mapping, Sequence
 from hashlib import sha256
 
 from ottla.records.record import Header
-from ottla.retries.core.dead_letter_records import PREFIX, RecordOrigin
+from ottla.retries.core.dead_letter_records import PREFIX, RecordOrigin, has_dead_letters_of, is_retry_topic_of
 
 OUTBOX_ID = "ottla-outbox-id"
 """The header with the unique id of a record from an outbox, which may send it twice."""
 RETRY_ORIGIN, DEAD_LETTER_ORIGIN = "kafka_original-", f"{PREFIX}original-"
 """The beginnings of the headers in which a copy says where the message was before."""
-COPIES = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
-"""The suffixes that Spring Kafka and Ottla use for retry topics and dead-letter topics."""
 READABLE = re.compile(rb"[\w.:-]{1,64}")
 
 
@@ -39,18 +37,13 @@ def _previous_position(position: RecordOrigin, headers: Sequence[Header], prefix
     # The first header of a name is the oldest.
     fields = {name.removeprefix(prefix): value or b"" for name, value in reversed(headers) if name.startswith(prefix)}
     topic = fields.get("topic", b"").decode(errors="replace")
-    if not topic or not _has_copies_of(position.topic, topic):
+    has_copies_of = has_dead_letters_of if prefix == DEAD_LETTER_ORIGIN else is_retry_topic_of
+    if not topic or not has_copies_of(position.topic, topic):
         return position
     try:
         return _origin(topic, fields)
     except (KeyError, struct.error):
         return position
-
-
-def _has_copies_of(topic: str, origin: str) -> bool:
-    return topic.endswith(".dead-letters") or (
-        topic.startswith(origin) and COPIES.fullmatch(topic, len(origin)) is not None
-    )
 
 
 def _origin(topic: str, fields: Mapping[str, bytes]) -> RecordOrigin:

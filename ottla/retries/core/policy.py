@@ -111,8 +111,8 @@ class Retry:
     ) -> None:
         """attempts: the total number of calls of the handler. non_retryable: exceptions after which a record is given
         up at once. after_exhaustion: "skip", "follow" or "block", see AfterExhaustion. outage_timeout: a record without
-        attempts left is only given up if most other keys that were tried since have succeeded. Otherwise this is an
-        outage, and it is given up after this time. "0s": it is always given up after its last attempt. in_memory,
+        attempts left is given up when another key has succeeded since its first failure, or after this time; until
+        then it is retried. "0s": it is always given up after its last attempt. in_memory,
         in_memory_for: the number and duration of the attempts before a record is copied to the retry log. Raises
         RetryError and DurationError.
 

@@ -182,7 +182,7 @@ class RecordMoves:
         item = self._records.get(back.offset)
         if item is None:
             # The record may not have been fetched from the source yet.
-            self._retry_state.left_source(back.offset, key)
+            self._retry_state.left_source(back.offset, key, back.dead_letter)
             item = self._records.insert(back.offset, key)
             item.stage = IN_RETRY_LOG
         elif item.moves:

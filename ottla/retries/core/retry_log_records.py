@@ -34,6 +34,10 @@ class RetryRecordType(StrEnum):
     """The record no longer waits."""
     REDRIVE = "redrive"
     """Dead letters of a key are redriven: see `ottla.retries.core.redrive`."""
+    RESET = "reset"
+    """The group was reset, and reads every record again from its new offset. The value lists the offsets of the waiting
+    records that it will read, as JSON; they no longer wait.
+    """
 
 
 class Resolution(StrEnum):
@@ -133,8 +137,3 @@ def _mark(found: Mapping[str, str]) -> RetryLogRecord:
         found.get("reason", ""),
         int(found.get("after", -1)),
     )
-
-
-def without_retry_headers(headers: Sequence[Header]) -> list[Header]:
-    """Return the headers that the record had in the source."""
-    return [each for each in headers if not each[0].startswith(PREFIX)]

@@ -3,9 +3,11 @@
 from collections.abc import Iterator
 from typing import NamedTuple
 
+import msgspec
+
 from ottla.retries.core import redrive
 from ottla.retries.core.attempts import ALONE, NOT_YET, RUNNING, Attempts
-from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord, RetryRecordType
 
 
 class RecordLocation(NamedTuple):
@@ -81,12 +83,31 @@ class RetryLogState:
                 self._resolve(key, mark)
             case RetryRecordType.REDRIVE:
                 self._redrive(key, redrive.read(value))
+            case RetryRecordType.RESET:
+                self._reset(value)
+
+    def _reset(self, value: bytes | None) -> None:
+        try:
+            replayed = msgspec.json.decode(value or b"", type=list[int])
+        except msgspec.DecodeError:
+            # A user may have written to the log by hand.
+            return
+        for offset in replayed:
+            self._waiting.pop(offset, None)
+        self._forget_source()
+        for waiting in self._waiting.values():
+            self.left_source(waiting.offset, waiting.key, waiting.dead_letter)
 
     def _reset_for_new_topic(self, source: str) -> None:
-        self._source, self.last_offset = source, -1
+        self._source = source
         self.orphans |= self._waiting
-        for each in (self._waiting, self._stored_for_retry, self._last_of, self.tried, self.closed):
-            each.clear()
+        self._waiting.clear()
+        self._forget_source()
+
+    def _forget_source(self) -> None:
+        self.last_offset = -1
+        for table in (self._stored_for_retry, self._last_of, self.tried, self.closed):
+            table.clear()
 
     def _store_for_retry(self, at: int, key: bytes | None, mark: RetryLogRecord) -> None:
         if mark.after >= 0 and mark.after not in self._stored_for_retry:
@@ -98,13 +119,14 @@ class RetryLogState:
         if waiting is None or waiting.dead_letter == mark.dead_letter:
             # The second copy was made so that the first can be deleted.
             self._waiting[mark.offset] = RetryingRecord(key, mark, RecordLocation(at))
-        self.left_source(mark.offset, key)
+        self.left_source(mark.offset, key, mark.dead_letter)
 
-    def left_source(self, offset: int, key: bytes | None) -> None:
-        """Note that the group need not read a record of the source again."""
+    def left_source(self, offset: int, key: bytes | None, dead_letter: int) -> None:
+        """Note that the group need not read a record of the source again. dead_letter: as in `RetryLogRecord`."""
         self._stored_for_retry.add(offset)
         self.last_offset = max(self.last_offset, offset)
-        if key is not None:
+        # A redriven record says nothing about earlier ones of its key: a replay may not have reached them yet.
+        if key is not None and dead_letter == FROM_SOURCE:
             self._last_of[key] = max(offset, self._last_of.get(key, -1))
 
     def _attempt(self, mark: RetryLogRecord) -> None:
@@ -125,7 +147,7 @@ class RetryLogState:
             del self._waiting[mark.offset]
         self.tried.pop(mark.offset, None)
         if mark.how != Resolution.DONE:
-            self.left_source(mark.offset, key)
+            self.left_source(mark.offset, key, mark.dead_letter)
         if mark.how == Resolution.CLOSED and key is not None:
             self.closed[key] = NOT_YET
 
@@ -135,7 +157,7 @@ class RetryLogState:
                 self.redriven_dead_letters.add(dead_letter)
                 mark = RetryLogRecord(RetryRecordType.IN_RETRY_LOG, offset=offset, dead_letter=dead_letter)
                 self._waiting[offset] = RetryingRecord(key, mark, RecordLocation(at, among_dead_letters=True))
-                self.left_source(offset, key)
+                self.left_source(offset, key, dead_letter)
         for offset, dead_letter in wanted.dropped:
             waiting = self._waiting.get(offset)
             if waiting is not None and waiting.dead_letter < dead_letter:

@@ -11,7 +11,7 @@ class RetrySummary(NamedTuple):
     """A summary of the records in a partition's or a group's retry log.
 
     due_ms: when the next record is due, since the epoch; 0 if it is being handled or no time is set. is_outage: the
-    handler fails for most keys.
+    handler fails for many keys.
     """
 
     waiting: int = 0

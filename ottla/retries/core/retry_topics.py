@@ -59,12 +59,13 @@ class RetryTopicStep(NamedTuple):
     topic: str
     number: int
 
+    def is_last(self, reason: FailureReason) -> bool:
+        """Return whether the record gets no further attempt after a failure."""
+        return reason.non_retryable or self.number + 1 >= self.retry.attempts
+
     def next_topic(self, reason: FailureReason) -> str:
         """Return the topic that the record goes to after a failure."""
-        suffixes = self.retry.suffixes
-        if reason.non_retryable or self.number + 1 >= len(suffixes):
-            return f"{self.topic}-dlt"
-        return self.topic + suffixes[self.number + 1]
+        return self.topic + ("-dlt" if self.is_last(reason) else self.retry.suffixes[self.number + 1])
 
     def headers(
         self, headers: Sequence[Header], origin: RecordOrigin, reason: FailureReason, now_ms: int

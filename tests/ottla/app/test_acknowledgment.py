@@ -35,7 +35,7 @@ def test_a_handler_may_collect_more_records_than_run_at_a_time(concurrency: int)
 
 
 def test_a_handler_can_collect_records_after_an_outage() -> None:
-    """While most keys fail, records are tried one at a time. An unacknowledged record must not block the next one."""
+    """During an outage, records are tried one at a time. An unacknowledged record must not block the next one."""
     app, written, calls = App("billing"), list[str](), list[str]()
     held: list[Acknowledgment] = []
 

@@ -45,7 +45,7 @@ def test_records_that_a_filter_rejects_do_not_hide_an_outage(payments: int, sibl
             send_others(test, 1)
         send_others(test, 15)
         assert not test.read("billing.dead-letters")
-        assert "outage" in shop.app.health().reason
+        assert ("outage" in shop.app.health().reason) == (payments >= 10)
         shop.is_down = False
         test.settle()
         assert shop.app.health().ready
@@ -75,7 +75,7 @@ def test_retries_of_many_wrong_records_do_not_pause_a_sibling() -> None:
         assert shop.others == 100
 
 
-def test_an_outage_of_one_handler_ends_when_its_record_is_given_up() -> None:
+def test_an_outage_of_one_handler_ends_when_its_records_are_given_up() -> None:
     app, retry = App("billing"), Retry(attempts=3, outage_timeout="10m")
 
     @app.listen("orders", filter=lambda message: message.value == b"refund", retry=retry)
@@ -87,16 +87,17 @@ def test_an_outage_of_one_handler_ends_when_its_record_is_given_up() -> None:
         raise RetryLater("1h")
 
     with TestApp(app) as test:
-        test.send("orders", [("ann", "refund")])
-        test.advance("15m")
-        assert len(test.read("billing.dead-letters")) == 1
+        test.send("orders", [(f"customer {number}", "refund") for number in range(10)])
+        test.advance("5m")
+        assert not app.health().ready
+        test.advance("10m")
+        assert len(test.read("billing.dead-letters")) == 10
         test.send("orders", [("bob", "order")])
         test.advance("1m")
         assert app.health().ready
 
 
 def test_a_postponed_record_is_given_up_after_its_attempts_when_other_keys_succeed() -> None:
-    """The app has handled so many keys before that it no longer records their successes."""
     app, attempts = App("billing"), list[int]()
 
     @app.listen("orders", retry=Retry(attempts=3))
@@ -126,3 +127,26 @@ def test_an_outage_without_a_backoff_is_not_a_busy_loop(filtered: bool) -> None:
         test.send("orders", [("ann", "one")])
         test.advance("10s")
     assert 3 < len(calls) <= 14
+
+
+def test_pending_retries_of_a_removed_handler_become_dead_letters() -> None:
+    before, after = App("billing"), App("billing")
+
+    @before.listen("orders", filter=lambda message: message.key == b"sms")
+    async def sms() -> None:
+        raise ConnectionError("down")
+
+    @after.listen("orders", filter=lambda message: message.key == b"mail")
+    async def mail() -> None: ...
+
+    with TestApp(App("other")) as test:
+        with TestApp(before):
+            test.send("orders", [("sms", "first"), ("sms", "second")])
+            test.advance("1m")
+        with TestApp(after):
+            test.send("orders", [("fax", "new")])
+            test.settle()
+            (counts,) = after.report().handlers
+        dead_letters = test.read("billing.dead-letters")
+    assert (counts.processed, counts.filtered, counts.given_up) == (0, 1, 2)
+    assert all(b"no handler" in (dict(it.headers)["kafka_dlt-exception-message"] or b"") for it in dead_letters)

@@ -93,7 +93,7 @@ def test_handlers_decide_the_outcome_of_a_record() -> None:
         test.settle()
         why = reasons(test)
     assert seen == [0, 1, 2, 2, 3]
-    assert why[-1] == "'price'"
+    assert "'price'" in why
     assert "no such customer" in why
     assert sum("the value is not a valid Order" in each for each in why) == 2
 
@@ -395,7 +395,7 @@ def test_retry_topics_are_those_of_spring_kafka() -> None:
 def test_a_handler_asks_another_one() -> None:
     app, paid = App("billing"), list[int]()
 
-    @app.listen("prices")
+    @app.listen("prices", reply=True)
     async def price(order: Order) -> Receipt:
         return Receipt(order.number * 100)
 

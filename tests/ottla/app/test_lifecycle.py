@@ -387,7 +387,7 @@ def test_health_follows_the_app(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_a_request_gets_the_error_that_ends_the_reader_of_replies(monkeypatch: pytest.MonkeyPatch) -> None:
     app, cluster = App("billing"), MemoryCluster()
 
-    @app.listen("questions")
+    @app.listen("questions", reply=True)
     async def answer() -> str:
         return "yes"
 

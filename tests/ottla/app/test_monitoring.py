@@ -81,14 +81,16 @@ def test_an_app_whose_handler_fails_for_all_keys_is_not_ready() -> None:
             raise ConnectionError("the database is down")
 
     with TestApp(app) as test:
-        test.send("orders", [("ann", 1)])
+        test.send("orders", [(str(number), 1) for number in range(9)])
+        test.advance("1m")
         assert app.health().ready
+        test.send("orders", [("tenth", 1)])
         test.advance("1m")
         health = app.health()
         assert health.live
         assert not health.ready
         assert "charge" in health.reason
-        assert value(app, "handler_outage") == value(app, "records_waiting_for_retry") == 1
+        assert (value(app, "handler_outage"), value(app, "records_waiting_for_retry")) == (1, 10)
         is_away = False
         test.settle()
         assert app.health().ready

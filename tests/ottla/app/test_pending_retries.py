@@ -2,7 +2,6 @@
 
 from ottla import App, Retry
 from ottla.dead_letters.pending_retries import PendingRetries
-from ottla.retries.core.attempts import OUTAGE
 from ottla.testing import TestApp
 
 
@@ -33,7 +32,7 @@ def test_waiting_records_are_listed_with_their_reason() -> None:
         test.advance("10m")
         run = test.run
         ann, bob = run(pending(test).find())
-        assert (ann.offset, ann.key, ann.behind, ann.tries.how) == (0, b"ann", 1, OUTAGE)
+        assert (ann.offset, ann.key, ann.behind, ann.state) == (0, b"ann", 1, "waiting")
         assert ann.tries.reason == "ConnectionError: the database is down"
         assert (bob.offset, bob.behind) == (2, 0)
         assert run(pending(test).record(bob)).value == b"three"

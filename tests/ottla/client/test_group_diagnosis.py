@@ -58,7 +58,7 @@ TABLE = {
         _group(_partition(12, 12)._replace(retries=RetrySummary(1, 0, is_outage=True))),
         [
             "1 record is waiting for a retry: `ottla retries list billing` says why.",
-            "Its handlers fail for most keys. This is treated as an outage: they pause, and no record is given up.",
+            "Its handlers fail for many keys. This is treated as an outage: they pause, and attempts do not count.",
             "The group has no lag.",
         ],
     ),

@@ -8,6 +8,7 @@ from ottla.retries.core import retry_summary
 from ottla.retries.core.actions import HandlerCall, SendToDeadLetters, StoreAttempt, StoreForRetry
 from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
 from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.finished_offsets import encode
 from ottla.retries.core.key_scheduler import HandlerLimits
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Failure, Retry
 from ottla.retries.core.process_calls import ProcessCalls
@@ -15,7 +16,7 @@ from ottla.retries.core.redrive import Redrive, RedrivenRecord
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, attempt_mark
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.core.retry_summary import RetrySummary
-from tests.ottla.retries.world import World
+from tests.ottla.retries.world import KEYS, World
 from tests.seeds import seeds
 
 RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
@@ -80,6 +81,24 @@ def test_only_records_that_are_wrong_are_given_up(rebalances: int, after: AfterE
             check(world)
         except AssertionError as error:
             raise AssertionError(f"seed {seed}: {error}") from None
+
+
+@pytest.mark.parametrize("after", AfterExhaustion)
+@pytest.mark.parametrize("together", [False, True])
+def test_after_a_reset_every_record_is_handled_in_order(together: bool, after: AfterExhaustion) -> None:
+    retry = copy(RETRY)
+    retry.after_exhaustion = after
+    for seed in seeds(30):
+        world = World(seed, retry, together=together, deadly=True, outages=seed % 2)
+        try:
+            world.run(8, resets=True)
+        except AssertionError as error:
+            raise AssertionError(f"seed {seed}: {error}") from None
+        exempt = world.skipped | {dead_letter.offset for dead_letter in world.dead_letters}
+        firsts = dict.fromkeys(effect.offset for effect in world.effects if effect.offset not in exempt)
+        for key in filter(None, KEYS):
+            offsets = [offset for offset in firsts if world.source[offset].key == key]
+            assert offsets == sorted(offsets), f"seed {seed}: a record overtook its key"
 
 
 def begun(engine: RetryEngine, now_ms: int) -> list[HandlerCall]:
@@ -213,4 +232,4 @@ def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finis
     for offset in (0, 100):
         engine.fetched([(offset, None, 0)])
         engine.succeeded(*(call.offset for call in begun(engine, 0)))
-    assert engine.position() == (101, "")
+    assert engine.position() == (101, encode(101, ()))

@@ -4,6 +4,7 @@ import pytest
 
 from ottla.retries.core.actions import SendToDeadLetters
 from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.handler_health import FAILING_KEYS
 from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
@@ -27,54 +28,43 @@ def test_an_outage_gives_up_nothing(count: int, partitions: int) -> None:
 
     process = Process(Retry(), [keys(count) for _ in range(partitions)], handle)
     process.run(15 * MINUTE_MS)
-    assert (process.health.is_outage, len(process.done)) == (True, 0)
+    assert (process.health.is_outage, len(process.done)) == (count >= FAILING_KEYS, 0)
     process.run(20 * MINUTE_MS)
     assert (process.health.is_outage, len(process.done)) == (False, 20 * partitions)
     assert not process.dead_letters
 
 
-def test_attempts_in_an_outage_that_was_not_noticed_do_not_count() -> None:
-    """The outage ends before any record runs out of attempts. Then one record fails again."""
-    failed_again: set[bytes] = set()
-
-    def handle(key: bytes, now_ms: int) -> Failure | None:
-        if now_ms < 20_000:
-            return Failure()
-        if key != b"3" or key in failed_again:
-            return None
-        failed_again.add(key)
-        return Failure()
-
-    process = Process(Retry(attempts=6), [keys(4, 4)], handle)
-    process.run(19_000)
-    assert (process.health.is_outage, process.tries[b"3"]) == (False, 5)
-    process.run(5 * MINUTE_MS)
-    assert (process.dead_letters, len(process.done)) == ([], 4)
-
-
-def test_attempts_in_an_outage_of_a_single_key_do_not_count() -> None:
-    """After the outage another key succeeds, and the record fails once more."""
-    failures = [Failure()]
-
-    def handle(key: bytes, now_ms: int) -> Failure | None:
-        if key == b"other":
-            return None
-        if now_ms < HOUR_MS or not process.done:
-            return Failure()
-        return failures.pop() if failures else None
-
-    process = Process(Retry(), [[b"only"]], handle)
+def test_attempts_in_an_outage_do_not_count_when_it_returns() -> None:
+    """Between two outages, one key succeeds. The old keys fail once more before new ones arrive."""
+    process = Process(Retry(), [keys(20)], lambda key, _: None if key == b"good" else Failure())
     process.run(HOUR_MS)
-    process.arrive(0, b"other")
+    process.arrive(0, b"good")
+    process.run(HOUR_MS + MINUTE_MS)
+    for number in range(FAILING_KEYS):
+        process.arrive(0, b"new %d" % number)
     process.run(2 * HOUR_MS)
-    assert (failures, process.dead_letters, len(process.done)) == ([], [], 2)
+    assert (len(process.done), process.dead_letters) == (1, [])
 
 
-def test_the_handler_pauses_during_an_outage() -> None:
-    process = Process(Retry(), [keys(500, 1000)], lambda *_: Failure())
-    process.run(HOUR_MS)
-    assert sum(process.tries.values()) < 100, "one record at a time is tried"
-    assert not process.partitions[0].engine.room, "no more records are needed"
+def test_a_paused_handler_tries_one_record_at_a_time() -> None:
+    process = Process(Retry(), [keys(20)], lambda *_: Failure())
+    process.run(1)
+    engine = process.partitions[0].engine
+    for key in (b"ann", b"bob"):
+        process.arrive(0, key)
+    assert engine.begin_call(1) is not None
+    assert engine.begin_call(1) is None
+
+
+def test_a_thousand_bad_keys_do_not_delay_a_good_one() -> None:
+    process = Process(Retry(attempts=3), [keys(1000, 1000)], lambda key, _: None if key == b"good" else Failure())
+    process.run(10_000)
+    assert process.health.is_outage
+    process.arrive(0, b"good")
+    process.run(10_001)
+    assert (len(process.done), process.health.is_outage) == (1, False)
+    process.run(5 * MINUTE_MS)
+    assert len(process.dead_letters) == 1000
 
 
 @pytest.mark.parametrize("bad", [0, 1])
@@ -91,16 +81,17 @@ def test_a_bad_record_among_good_ones_is_given_up_on_time(bad: int) -> None:
 def test_a_bad_record_waits_for_a_good_one() -> None:
     process = Process(Retry(), [[b"bad"]], lambda key, _: Failure() if key == b"bad" else None)
     process.run(5 * HOUR_MS)
-    assert process.health.is_outage
-    assert not process.dead_letters
+    assert (process.health.is_outage, process.dead_letters) == (False, [])
     process.arrive(0, b"good")
-    process.run(5 * HOUR_MS + 15 * MINUTE_MS)
+    process.run(5 * HOUR_MS + 1)
+    assert len(process.done) == 1
+    process.run(5 * HOUR_MS + 2 * MINUTE_MS)
     assert (process.dead_letters, len(process.done)) == ([b"bad"], 1)
 
 
 def test_a_deployment_that_cannot_decode_records_loses_none() -> None:
-    process = Process(Retry(), [keys(264, 264)], lambda *_: Failure(undecodable=True))
-    process.run(23 * HOUR_MS)
+    process = Process(Retry(), [keys(30, 30)], lambda *_: Failure(undecodable=True))
+    process.run(HOUR_MS)
     assert not process.dead_letters
 
 
@@ -113,12 +104,13 @@ def test_a_single_record_that_cannot_be_decoded_is_given_up_soon() -> None:
     assert process.dead_letters == [b"7"]
 
 
-def test_the_time_limit_of_an_outage_is_for_one_record() -> None:
-    process = Process(Retry(), [keys(5)], lambda *_: Failure())
-    process.run(25 * HOUR_MS)
-    assert len(process.dead_letters) == 1
-    process.run(49 * HOUR_MS)
-    assert len(process.dead_letters) == 2
+@pytest.mark.parametrize("count", [1, 20])
+def test_the_first_record_of_each_key_is_given_up_after_the_outage_timeout(count: int) -> None:
+    process = Process(Retry(outage_timeout="1h"), [keys(count, 40)], lambda *_: Failure())
+    process.run(HOUR_MS - 1)
+    assert not process.dead_letters
+    process.run(HOUR_MS + 2 * MINUTE_MS)
+    assert len(process.dead_letters) == count
 
 
 def test_without_a_time_limit_the_number_of_attempts_decides() -> None:

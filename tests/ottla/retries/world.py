@@ -1,9 +1,10 @@
 """A model of a partition, its retry log, its dead letters and its group. The partition's owners die, are replaced, and
-continue as zombies for a while; an operator redrives dead letters.
+continue as zombies for a while; an operator redrives dead letters and resets the group.
 
 Each action is carried out at a random time, but the appends of one owner keep their order.
 """
 
+import json
 import random
 from collections import deque
 from collections.abc import Iterator
@@ -19,6 +20,7 @@ from ottla.retries.core.actions import (
     StoreForRetry,
 )
 from ottla.retries.core.engine import RetryEngine
+from ottla.retries.core.finished_offsets import encode, is_reset
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
 from ottla.retries.core.log_cleaning import rewritten_records
 from ottla.retries.core.policy import Failure, Retry
@@ -80,6 +82,10 @@ class Owner:
         self.generation = generation
         committed, metadata = world.committed
         self.claim = world.append(None, RetryLogRecord(RetryRecordType.CLAIM, offset=committed))
+        if is_reset(committed, metadata):
+            replayed = [waiting.offset for waiting in world.retry_state().waiting() if waiting.offset >= committed]
+            world.append(None, RetryLogRecord(RetryRecordType.RESET, self.claim), json.dumps(replayed).encode())
+            world.committed = (committed, encode(committed, ()))
         self.limits = HandlerLimits(world.rng.choice((1, 3)), window=20, together=world.together)
         self.engine = RetryEngine(
             *(world.retry, world.retry_state(), committed, metadata, self.limits), calls=ProcessCalls().join()
@@ -152,6 +158,7 @@ class Owner:
             elif run.offset not in followers:
                 assert run.offset not in world.over or self.is_zombie, "an old record came back"
                 world.effects.append(Effect(run.offset, self.generation))
+                world.overtaken |= world.hit_by_outage
                 if not at_once:
                     self.engine.succeeded(run.offset)
         if at_once:
@@ -179,7 +186,8 @@ class Owner:
                 mark = RetryLogRecord(RetryRecordType.RESOLVED, self.claim, offset, dead_letter, how=how)
                 world.append(record.key, mark)
             case SendToDeadLetters(offset, _, _, follows, unwanted):
-                assert follows or unwanted or record.is_wrong, f"record {offset} was given up, but nothing is wrong"
+                is_due = follows or unwanted or record.is_wrong or offset in world.overtaken
+                assert is_due, f"record {offset} was given up, but nothing is wrong"
                 world.dead_letters.append(DeadLetterCopy(offset, record.key))
         self.engine.written(act, at)
 
@@ -316,6 +324,11 @@ class World:
         self.claim = -1
         self.over: set[int] = set()
         """Offsets of records whose effect must not happen again."""
+        self.hit_by_outage: set[int] = set()
+        self.overtaken: set[int] = set()
+        """Offsets of records that failed in an outage before another record succeeded."""
+        self.skipped: set[int] = set()
+        """Offsets that the operator has reset the group past."""
         self.owners: list[Owner] = []
 
     def _record(self, offset: int, deadly: bool) -> Record:
@@ -329,6 +342,7 @@ class World:
         """Whether this handler call fails. A redriven record counts as fixed."""
         record = self.source[offset]
         if any(begin_ms <= self.now_ms < end_ms for begin_ms, end_ms in self.outages):
+            self.hit_by_outage.add(offset)
             return True
         self.calls[offset] += 1
         if offset in self.fixed:
@@ -383,23 +397,32 @@ class World:
         living = [each for each in self.owners[-2:] if each is not dead]
         self.owners = [*living, Owner(self, self.generation)]
 
-    def run(self, rebalances: int) -> None:
+    def reset(self, offset: int) -> None:
+        """Stop the group, and move it to an offset. Earlier effects of the records from there on no longer count."""
+        self.owners.clear()
+        waiting = {record.offset for record in self.retry_state().waiting()}
+        passed = set(range(self.committed[0], offset)) - waiting
+        self.skipped = {skipped for skipped in self.skipped | passed if skipped < offset}
+        self.effects = [effect for effect in self.effects if effect.offset < offset]
+        self.committed = (offset, "")
+
+    def run(self, rebalances: int, *, resets: bool = False) -> None:
         """Rebalance several times, then keep one owner until every record is handled."""
         for _ in range(rebalances):
+            if resets and self.rng.random() < 0.5:
+                self.reset(self.rng.choice((0, self.rng.randint(0, len(self.source)))))
             self.rebalance()
             for _ in range(self.rng.randint(5, 200)):
                 self._step()
         self.rebalance()
-        done: set[int] = set()
         for _ in range(60_000):
             del self.owners[:-1]
             self._step()
             engine = self.owners[-1].engine
             self.commit(self.generation, engine.position())
-            if len(self.effects) > len(done):
-                done = {each.offset for each in self.effects}
-            at_the_end = self.committed[0] == len(self.source) == len(done)
-            if at_the_end and not engine.waiting:
+            if self.committed[0] < len(self.source) or engine.waiting:
+                continue
+            if len(self.skipped.union(effect.offset for effect in self.effects)) == len(self.source):
                 return
         raise AssertionError(f"not finished: {self.committed}, {engine.waiting} wait")
 

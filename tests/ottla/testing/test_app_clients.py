@@ -236,7 +236,7 @@ def test_apps_that_are_open_at_the_same_time_share_a_cluster() -> None:
 def test_requests_are_answered_by_the_handlers_of_the_test() -> None:
     app = App("billing")
 
-    @app.listen("questions")
+    @app.listen("questions", reply=True)
     async def answer(value: str) -> str:
         return value.upper()
 

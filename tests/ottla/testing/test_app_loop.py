@@ -4,12 +4,13 @@ import asyncio
 import threading
 import time
 from datetime import date
+from pathlib import Path
 
 import confluent_kafka
 import pytest
 from freezegun import configure, freeze_time
 
-from ottla import App, AppError, Exponential, Message, Retry
+from ottla import App, Exponential, Message, Retry
 from ottla.clock import RealTimeLoop
 from ottla.lab.cluster import Cluster
 from ottla.testing import TestApp
@@ -144,7 +145,7 @@ def test_all_apps_use_one_loop(billing: Billing) -> None:
 
 
 def test_an_app_that_cannot_start_leaves_nothing_open(billing: Billing) -> None:
-    with pytest.raises(AppError, match="no handler"), TestApp(App("empty")):
+    with pytest.raises(FileNotFoundError), TestApp(App("broken", lifespan=Path("/missing").open)):  # type: ignore[arg-type]
         pass
     with TestApp(billing.app) as test:
         test.send("orders", ["apples"])

@@ -120,8 +120,8 @@ function OfGroup({ group }) {
       ${({ rows, matching, coverage }) => html`<${parts.Filters} list=${list} />
         <${parts.Coverage} coverage=${coverage} command="ottla retries list ${parts.shellWord(group)}" />
         ${rows.some((each) => each.state === "outage") &&
-        html`<${Notice} tone="critical" title="The handler fails for most keys.">
-          The app treats this as an outage: it tries one record at a time, and gives up none.
+        html`<${Notice} tone="critical" title="The handler fails for many keys.">
+          The app treats this as an outage: it tries one record at a time, and attempts do not count.
         <//>`}
         ${rows.length < matching && html`<p class="muted">These are the ${number(rows.length)} of ${number(matching)} keys that have waited longest.</p>`}
         <${Card} flush>

@@ -18,7 +18,7 @@ from ottla.cluster.messaging.publishing.publish_service import (
 )
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.services.produce import ProduceService
+from ottla.cluster.services.produce import PartitionBatches, ProduceService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
 from ottla.kraft.metadata.errors import Refusal
@@ -77,6 +77,19 @@ def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
         assert (refused.code, refused.retriable) == (ErrorCode.INVALID_RECORD, False)
         assert "its own id" in refused.message
         assert values_of(partition.log) == [b"one"]
+
+    simulate(run())
+
+
+def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
+    async def run() -> None:
+        partition = leading()
+        service = ProduceService(Served(lambda *_: partition), SetClock())
+        forged = bytes(sent("order-1").batches[0])
+        for batches in (forged, batch(b"first") + forged):
+            (result,) = service.append_records(ANYBODY, [PartitionBatches("t", 0, batches)], 1)
+            assert "reserved" in str(result.error)
+        assert values_of(partition.log) == []
 
     simulate(run())
 

@@ -12,10 +12,20 @@ from ottla.cluster.security.authorization.acl_rules import AccessQuestion, AclRu
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.standard_authorizer import Denial, StandardAuthorizer
 from ottla.cluster.security.caller import THIS_BROKER, Caller
-from ottla.kraft.metadata.acls import Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern
+from ottla.kraft.metadata.acls import (
+    CLUSTER_NAME,
+    Acl,
+    AclEntry,
+    Operation,
+    PatternType,
+    Permission,
+    ResourceKind,
+    ResourcePattern,
+)
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.records import AccessControlEntry
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from tests.callers import ANYBODY
 from tests.clocks import SetClock
@@ -149,3 +159,15 @@ def test_the_cache_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (*map(str, range(25)), "x" * 256):
         authorizer.allows(ANYBODY, "Fetch", TOPIC, name)
     assert [key[-1] for key in authorizer._answers] == ["20", "21", "22", "23", "24"]
+
+
+@pytest.mark.parametrize("is_administrator", [False, True])
+def test_reading_delayed_records_needs_a_right_on_the_cluster(is_administrator: bool) -> None:
+    acls = [
+        allow(Operation.READ, TOPIC, "*"),
+        *[allow(Operation.ALTER, ResourceKind.CLUSTER, CLUSTER_NAME)] * is_administrator,
+    ]
+    metadata = MetadataCache(image_of(acls))
+    caller = ANYBODY._replace(principal=acls[0].entry.principal)
+    assert loaded(metadata).allows(caller, "Fetch", TOPIC, "orders")
+    assert loaded(metadata).allows(caller, "Fetch", TOPIC, DELAYS_TOPIC) == is_administrator

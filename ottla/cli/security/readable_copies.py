@@ -1,0 +1,54 @@
+"""Finds the retry logs and dead letters in which a principal can read records of a topic that it may not read."""
+
+import shlex
+from typing import TYPE_CHECKING
+
+from ottla.client.security.acl_roles import TOPIC
+from ottla.retries import topic_names
+from ottla.retries.core.dead_letter_records import is_retry_topic_of
+from ottla.v1 import admin_pb2 as pb
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+COPIES_MAX = 100
+"""The number of topics whose rights are checked, with one request each."""
+
+
+def denies_reading(acl: pb.Acl) -> bool:
+    """Return whether an ACL denies reading some topics, but not all."""
+    reads = acl.operation in (pb.ACL_OPERATION_READ, pb.ACL_OPERATION_ALL)
+    return (
+        reads and acl.permission == pb.ACL_PERMISSION_DENY and acl.resource_type == TOPIC and acl.resource_name != "*"
+    )
+
+
+async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
+    """Return lines that name the readable copies of a denied topic or prefix, with the rule that closes them."""
+    principal, name, host = denied.principal, denied.resource_name, denied.host.removeprefix("*")
+    topics = {topic.name for topic in await admin.topics()}
+    is_prefix = denied.pattern_type == pb.ACL_PATTERN_TYPE_PREFIXED
+    copies: set[str] = set()
+    for source in [topic for topic in topics if topic.startswith(name)] if is_prefix else [name]:
+        copies.update(topic_names.copies_of(source, topics), (it for it in topics if is_retry_topic_of(it, source)))
+    readable = [
+        copy
+        for copy in sorted(copies)[:COPIES_MAX]
+        if (await admin.explain_access(principal, "read", TOPIC, copy, host=host)).allowed
+    ]
+    lines = []
+    if readable:
+        words = ["--deny", principal, "--operation", "read", *(word for it in readable for word in ("--topic", it))]
+        lines.append(
+            f"warning: {principal} can read failed records of {name} in {', '.join(readable)}. This denies it:"
+        )
+        lines.append(f"  ottla acls add {shlex.join(words)}")
+    if len(copies) > COPIES_MAX:
+        lines.append(f"warning: {len(copies) - COPIES_MAX} more topics with copies of {name} were not checked")
+    future = await admin.explain_access(principal, "read", TOPIC, topic_names.dead_letters("any-new-group"), host=host)
+    if future.allowed:
+        lines.append(
+            f"warning: {principal} may read new topics, and so the retry log and the dead letters of any group that "
+            f"begins to handle {name}. An ACL cannot match the end of a name: allow only the topics that it needs"
+        )
+    return lines
