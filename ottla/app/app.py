@@ -48,6 +48,7 @@ from ottla.payloads.schemas import Schemas
 from ottla.records.record import Header
 from ottla.retries.core.policy import Retry
 from ottla.retries.core.retry_topics import RetryTopics
+from ottla.retries.outbox_ages import outbox_ages
 
 if TYPE_CHECKING:
     # SQLAlchemy is optional.
@@ -400,13 +401,13 @@ class App:
             return Health(live=False, ready=False, reason="a handler blocks the event loop")
         serving = self._serving
         if serving is not None:
-            return serving.health
+            return serving.health._replace(outbox_age_s=max(outbox_ages().values(), default=None))
         return FAILED if self._has_failed else Health(live=True, ready=False, reason="it is not running")
 
     def report(self) -> AppReport:
         """Return health and metrics as data. Other threads may call it."""
         health, serving = self.health(), self._serving
-        return AppReport(health) if serving is None else AppReport(health, serving.counts, serving.lags)
+        return AppReport(health) if serving is None else AppReport(health, serving.counts, serving.lags, outbox_ages())
 
     def metrics(self) -> str:
         """Return the metrics of this process in Prometheus' text format. Other threads may call it."""

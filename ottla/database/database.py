@@ -3,6 +3,8 @@
 import asyncio
 import weakref
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from typing import Concatenate, ParamSpec, TypeVar
 
 from sqlalchemy import URL, Connection, Engine, create_engine, func, make_url, select
@@ -18,6 +20,7 @@ T = TypeVar("T")
 KNOWN = ("postgresql", "sqlite")
 CREATION = 0x6F74746C61
 """The advisory lock that is held while PostgreSQL's tables are created."""
+THREADS_MAX = 4
 
 
 class Database:
@@ -31,6 +34,8 @@ class Database:
         self._made = isinstance(where, str | URL)
         self._engine = _engine(where) if isinstance(where, str | URL) else where
         self._has_tables = False
+        # Handlers may fill asyncio's default threads for minutes.
+        self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
         if self._made and isinstance(self._engine, Engine):
             # Few programs call `close`, and Python 3.13 warns about SQLite connections that are garbage collected.
@@ -64,7 +69,7 @@ class Database:
             with engine.begin() as connection:
                 return work(connection, *args, **kwargs)
 
-        return await asyncio.to_thread(transaction)
+        return await asyncio.get_running_loop().run_in_executor(self._threads, copy_context().run, transaction)
 
     async def close(self) -> None:
         """Close the connections; an engine that was passed in is left open."""

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("ottla")
 
+NAME_MAX = 200
+
 
 class Outbox:
     """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
@@ -44,10 +46,14 @@ class Outbox:
     `outbox.run` sends them, in this process or another one.
     """
 
-    def __init__(self, database: Database, bootstrap: BootstrapOrConfig = None) -> None:
+    def __init__(self, database: Database, bootstrap: BootstrapOrConfig = None, *, name: str = "default") -> None:
         """database: the one that the sessions write to. bootstrap: addresses of the cluster, as for
-        `ottla.Producer`.
+        `ottla.Producer`. name: services that share a database need different ones, because each name has one sender.
+        Raises DatabaseError.
         """
+        if not isinstance(name, str) or not 0 < len(name) <= NAME_MAX:
+            raise DatabaseError(f"Outbox(name={name!r}) is invalid: use 1 to {NAME_MAX} characters, such as 'billing'")
+        self._name = name
         self._database = database
         self._bootstrap = bootstrap
 
@@ -75,6 +81,7 @@ class Outbox:
         if tracing.is_active:
             headers = tracing.headers(topic, headers)
         row = {
+            "name": self._name,
             "topic": topic,
             "key": encode(key),
             "value": encode(value),
@@ -123,7 +130,7 @@ class Outbox:
         # Programs that only add records do not need a client of the cluster.
         from ottla.database.relay import Relay
 
-        return Relay(self._database, self._bootstrap)
+        return Relay(self._database, self._bootstrap, self._name)
 
 
 def _deliver_at_ms(deliver_at: datetime | None, delay: Duration | None) -> int | None:

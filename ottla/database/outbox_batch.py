@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-from collections import defaultdict
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -31,7 +30,7 @@ REFUSALS = (BrokerError, RecordTooLargeError, DatabaseError)
 
 
 class OutboxBatch:
-    """Sends some rows, none before an earlier one of its key. Rows that are neither sent nor refused keep waiting."""
+    """Sends rows of one topic, none before an earlier one of its key. A row that is neither sent nor refused waits."""
 
     def __init__(self, producer: Producer, closed: "ClosedTopics") -> None:
         """producer: its batches are large enough for all rows, so rows for the same partition arrive together."""
@@ -41,23 +40,24 @@ class OutboxBatch:
         """The ids of sent rows."""
         self.refused: dict[int, str] = {}
         """Row id -> why the topic refuses this record."""
-        self.trouble: OttlaError | None = None
-        """Why the cluster accepts nothing at the moment."""
+        self._is_interrupted = False
+        """Whether the topic accepts nothing at the moment. Later rows must not overtake those that failed."""
 
     async def send(self, rows: Sequence[Waiting]) -> None:
-        """Send the rows; returns when the result of each is known. Raises ClientError when the cluster is
-        unavailable.
-        """
-        for topic in dict.fromkeys(row.topic for row in rows):
-            await self._look_at(topic)
-        ready = [row for row in rows if row.topic not in self._closed]
+        """Send the rows; returns when the result of each is known."""
+        try:
+            # `send` then need not look the topic up, and has queued all rows before the first batch leaves.
+            await self._producer.partitions_for(rows[0].topic)
+        except ClientError as error:
+            self._closed.add(rows[0].topic, error)
+            return
         # A batch is refused as a whole, even if only one record is the reason.
         doubtful = [
-            row for row, error in zip(ready, await self._deliver(*ready), strict=True) if self._is_refused(row, error)
+            row for row, error in zip(rows, await self._deliver(*rows), strict=True) if self._is_refused(row, error)
         ]
         for row in doubtful:
-            if self.trouble is not None or row.topic in self._closed:
-                continue
+            if self._is_interrupted:
+                break
             (error,) = await self._deliver(row)
             if self._is_refused(row, error):
                 self.refused[row.id] = str(error)
@@ -65,17 +65,6 @@ class OutboxBatch:
                     "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
                     *(row.id, error),
                 )
-
-    async def _look_at(self, topic: str) -> None:
-        """Check that a topic exists. `send` then need not look it up, and has queued all rows before the first batch
-        leaves.
-        """
-        try:
-            await self._producer.partitions_for(topic)
-        except BrokerError as error:
-            if error.code not in OF_THE_TOPIC:
-                raise
-            self._closed.add(topic, error)
 
     async def _deliver(self, *rows: Waiting) -> list[OttlaError | None]:
         return await asyncio.gather(*map(self._deliver_one, rows))
@@ -99,10 +88,10 @@ class OutboxBatch:
         """Return whether the error is about this record or others of its batch. Other results are recorded here."""
         if error is None:
             self.sent.append(row.id)
-        elif error.retriable or not isinstance(error, REFUSALS):
-            self.trouble = error
-        elif error.code in OF_THE_TOPIC:
-            self._closed.add(row.topic, error)
+        elif error.retriable or not isinstance(error, REFUSALS) or error.code in OF_THE_TOPIC:
+            if not self._is_interrupted:
+                self._closed.add(row.topic, error)
+            self._is_interrupted = True
         else:
             return True
         return False
@@ -113,17 +102,13 @@ class ClosedTopics:
 
     def __init__(self) -> None:
         self._until_s: dict[str, float] = {}
-        self._outages: defaultdict[str, Outage] = defaultdict(
-            lambda: Outage("records in ottla_outbox cannot be sent to a topic")
-        )
-
-    def __contains__(self, topic: str) -> bool:
-        return topic in self._until_s
+        self._outages: dict[str, Outage] = {}
 
     def add(self, topic: str, error: Exception) -> None:
         """Note that a topic refuses all records."""
         now_s = asyncio.get_running_loop().time()
-        self._until_s[topic] = now_s + self._outages[topic].failed(error, now_s)
+        outage = self._outages.setdefault(topic, Outage(f"records in ottla_outbox cannot be sent to {topic}"))
+        self._until_s[topic] = now_s + outage.failed(error, now_s)
 
     def names(self) -> Sequence[str]:
         """Return the topics that accept nothing yet."""

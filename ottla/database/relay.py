@@ -1,6 +1,8 @@
 """Sends the records in a database's outbox, and deletes them there once the cluster has them."""
 
 import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
 from contextlib import suppress
 
 from ottla.client.producer import Producer
@@ -10,7 +12,8 @@ from ottla.database import lease
 from ottla.database.database import Database
 from ottla.database.outage import AWAY, repeat_until_cancelled
 from ottla.database.outbox_batch import ClosedTopics, OutboxBatch
-from ottla.database.waiting import is_empty, next_rows, settle
+from ottla.database.waiting import Waiting, next_rows, oldest_row_age_s, settle
+from ottla.retries import outbox_ages
 
 BATCH_SIZE = 1024 * 1024
 """Large enough for all rows that are sent at once, with the batch's overhead."""
@@ -19,6 +22,9 @@ PAUSE_S, PAUSE_MAX_S = 0.005, 0.08
 GRACE_S = 1.0
 """How long to wait at the end for records in flight, which would otherwise be sent twice."""
 MAX_WAIT_S = 30.0
+TOPICS_MAX = 32
+"""While rows of this many topics are in flight, no more are read."""
+AGE_EVERY_S = 1.0
 
 
 running: dict["Relay", asyncio.AbstractEventLoop] = {}
@@ -26,20 +32,33 @@ running: dict["Relay", asyncio.AbstractEventLoop] = {}
 
 
 class Relay:
-    """Sends committed rows in the order of their ids, unless another relay of this database does so."""
+    """Sends committed rows in the order of their ids, unless another relay of this outbox does so."""
 
-    def __init__(self, database: Database, bootstrap: BootstrapOrConfig) -> None:
+    def __init__(self, database: Database, bootstrap: BootstrapOrConfig, name: str) -> None:
         self._database = database
         self._bootstrap = bootstrap
-        self._lease = lease.Lease("outbox")
+        self._name = name
+        self._lease = lease.Lease(f"outbox {name}")
 
     async def run(self) -> None:
         """Send records until cancelled. Logs every error, and tries again."""
         running[self] = asyncio.get_running_loop()
         try:
-            await repeat_until_cancelled(f"the outbox in {self._database} cannot be sent", self._relay_with_lease)
+            await run_until_first_ends(
+                repeat_until_cancelled(f"the outbox in {self._database} cannot be sent", self._relay_with_lease),
+                repeat_until_cancelled(f"the age of the outbox in {self._database} is unknown", self._measure_age),
+            )
         finally:
             del running[self]
+            outbox_ages.oldest_row_s.pop(self, None)
+
+    async def _measure_age(self) -> None:
+        await asyncio.sleep(AGE_EVERY_S)
+        try:
+            outbox_ages.oldest_row_s[self] = self._name, await self._database.run(oldest_row_age_s, self._name) or 0.0
+        except BaseException:
+            outbox_ages.oldest_row_s.pop(self, None)
+            raise
 
     async def drain(self) -> None:
         """Send records until none wait. Raises SQLAlchemyError or OSError when the database is unavailable."""
@@ -48,7 +67,7 @@ class Relay:
     async def until_empty(self) -> None:
         """Wait until no record waits, whoever sends them."""
         while True:
-            if await self._database.run(is_empty):
+            if await self._database.run(oldest_row_age_s, self._name) is None:
                 return
             await asyncio.sleep(PAUSE_S)
 
@@ -84,42 +103,47 @@ class Relay:
             kept_s = asked_s
 
     async def _send(self) -> None:
-        """Send waiting rows repeatedly."""
+        """Send waiting rows repeatedly. Each topic has its own task, so that it delays only its own rows."""
         producer = Producer(
             self._bootstrap, linger_ms=0, batch_size=BATCH_SIZE, max_block_s=MAX_WAIT_S, delivery_timeout_s=MAX_WAIT_S
         )
         # `add` has done this.
         producer.is_traced = False
         await producer.start()
-        loop = asyncio.get_running_loop()
-        closed = ClosedTopics()
-        pause_s = PAUSE_S
+        sending: dict[str, asyncio.Task[None]] = {}
         try:
-            while True:
-                sending = loop.create_task(self._send_next(producer, closed))
-                try:
-                    found = await asyncio.shield(sending)
-                except asyncio.CancelledError:
-                    await asyncio.wait([sending], timeout=GRACE_S)
-                    raise
-                finally:
-                    sending.cancel()
-                pause_s = PAUSE_S if found else min(1.5 * pause_s, PAUSE_MAX_S)
-                await asyncio.sleep(0 if found else pause_s)
+            await self._start_sends(producer, sending)
+        except asyncio.CancelledError:
+            if sending:
+                await asyncio.wait(sending.values(), timeout=GRACE_S)
+            raise
         finally:
+            for task in sending.values():
+                task.cancel()
+            await asyncio.gather(*sending.values(), return_exceptions=True)
             await _abandon(producer)
 
-    async def _send_next(self, producer: Producer, closed: ClosedTopics) -> bool:
-        """Send the next rows. Returns whether there were any. Raises ClientError when the cluster is unavailable."""
-        rows = await self._database.run(next_rows, closed.names())
-        if not rows:
-            return False
-        shipment = OutboxBatch(producer, closed)
-        await shipment.send(rows)
-        await self._database.run(settle, shipment.sent, shipment.refused)
-        if shipment.trouble is not None:
-            raise shipment.trouble
-        return True
+    async def _start_sends(self, producer: Producer, sending: dict[str, "asyncio.Task[None]"]) -> None:
+        """Start a task for the next rows of each topic that has none. Raises the errors of these tasks."""
+        loop, closed, pause_s = asyncio.get_running_loop(), ClosedTopics(), PAUSE_S
+        while True:
+            for topic in [topic for topic, task in sending.items() if task.done()]:
+                sending.pop(topic).result()
+            by_topic: defaultdict[str, list[Waiting]] = defaultdict(list)
+            if len(sending) < TOPICS_MAX:
+                for row in await self._database.run(next_rows, self._name, [*closed.names(), *sending]):
+                    by_topic[row.topic].append(row)
+            for topic, rows in by_topic.items():
+                sending[topic] = loop.create_task(self._send_rows(OutboxBatch(producer, closed), rows))
+            pause_s = PAUSE_S if by_topic else min(1.5 * pause_s, PAUSE_MAX_S)
+            if sending:
+                await asyncio.wait(sending.values(), timeout=pause_s, return_when=asyncio.FIRST_COMPLETED)
+            else:
+                await asyncio.sleep(pause_s)
+
+    async def _send_rows(self, batch: OutboxBatch, rows: Sequence[Waiting]) -> None:
+        await batch.send(rows)
+        await self._database.run(settle, batch.sent, batch.refused)
 
 
 async def _abandon(producer: Producer) -> None:

@@ -35,6 +35,7 @@ outbox = Table(
     "ottla_outbox",
     metadata,
     Column("id", Number, primary_key=True, autoincrement=True),
+    Column("name", String(200), nullable=False, server_default="default"),
     Column("topic", String(255), nullable=False),
     Column("key", LargeBinary),
     Column("value", LargeBinary),
@@ -43,13 +44,14 @@ outbox = Table(
     Column("deliver_at_ms", BigInteger),
     Column("error", Text),
 )
-"""deliver_at_ms: when consumers get the record, in ms since the epoch, NULL for at once.
+"""name: that of the outbox. deliver_at_ms: when consumers get the record, in ms since the epoch, NULL for at once.
 
 error: why the topic refused a record. Setting it to NULL sends the record again.
 """
 
 Index(
     "ottla_outbox_waiting",
+    outbox.c.name,
     outbox.c.id,
     sqlite_where=outbox.c.error.is_(None),
     postgresql_where=outbox.c.error.is_(None),

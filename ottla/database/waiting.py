@@ -1,6 +1,7 @@
 """Queries for the outbox rows that wait to be sent."""
 
 from collections.abc import Mapping, Sequence
+from datetime import UTC, datetime
 from typing import Any
 
 from sqlalchemy import Connection, Row, bindparam, delete, func, literal, select, update
@@ -11,13 +12,13 @@ ROWS_MAX = 500
 BYTES_MAX = 512 * 1024
 """The maximum size of the rows that are sent at once; a larger row is sent alone."""
 
-WAITS = outbox.c.error.is_(None)
+WAITS = outbox.c.error.is_(None) & (outbox.c.name == bindparam("outbox"))
 SIZE = sum(
     (func.coalesce(func.length(each), 0) for each in (outbox.c.key, outbox.c.value, outbox.c.headers)), literal(0)
 )
 NEXT = (
     select(outbox.c.id, SIZE)
-    .where(WAITS, outbox.c.topic.not_in(bindparam("closed", expanding=True)))
+    .where(WAITS, outbox.c.topic.not_in(bindparam("skipped", expanding=True)))
     .order_by(outbox.c.id)
     .limit(ROWS_MAX)
 )
@@ -27,14 +28,14 @@ Waiting = Row[Any]
 """A row of the outbox."""
 
 
-def next_rows(connection: Connection, closed: Sequence[str]) -> Sequence[Waiting]:
-    """Return the first waiting rows, as many as may be sent at once. closed: topics to skip.
+def next_rows(connection: Connection, name: str, skipped: Sequence[str]) -> Sequence[Waiting]:
+    """Return the first waiting rows of an outbox, as many as may be sent at once. skipped: topics to leave out.
 
     Rows with lower ids that are committed late are found next time, because sent rows are deleted.
     """
     wanted: list[int] = []
     total = 0
-    for number, length in connection.execute(NEXT, {"closed": closed}).all():
+    for number, length in connection.execute(NEXT, {"outbox": name, "skipped": skipped}).all():
         total += length
         if wanted and total > BYTES_MAX:
             break
@@ -44,9 +45,14 @@ def next_rows(connection: Connection, closed: Sequence[str]) -> Sequence[Waiting
     return connection.execute(select(outbox).where(outbox.c.id.in_(wanted)).order_by(outbox.c.id)).all()
 
 
-def is_empty(connection: Connection) -> bool:
-    """Return whether no row waits."""
-    return connection.execute(select(outbox.c.id).where(WAITS).limit(1)).first() is None
+def oldest_row_age_s(connection: Connection, name: str) -> float | None:
+    """Return how long the first waiting row of an outbox has waited; None if no row waits."""
+    first = select(outbox.c.added_at).where(WAITS).order_by(outbox.c.id).limit(1)
+    added_at: datetime | None = connection.scalar(first, {"outbox": name})
+    if added_at is None:
+        return None
+    # SQLite does not store the time zone.
+    return max(0.0, (datetime.now(UTC) - added_at.replace(tzinfo=added_at.tzinfo or UTC)).total_seconds())
 
 
 def settle(connection: Connection, sent: Sequence[int], refused: Mapping[int, str]) -> None:

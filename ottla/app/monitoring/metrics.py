@@ -73,6 +73,8 @@ class AppReport(msgspec.Struct):
     health: Health
     handlers: Sequence[HandlerCounts] = ()
     lags: Sequence[PartitionLag] = ()
+    outbox_ages_s: dict[str, float] = {}
+    """By the name of an outbox: how long its oldest unsent row has waited."""
 
 
 def summed(counts: Iterable[HandlerCounts], ended: Iterable[HandlerCounts] = ()) -> list[HandlerCounts]:

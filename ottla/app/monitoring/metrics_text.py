@@ -45,6 +45,8 @@ def _families(report: AppReport) -> Iterator[Family]:
     ]
     meaning = "Records of a partition that are not processed, without those that wait for a retry."
     yield Family("ottla_app_partition_lag", GAUGE, meaning, lags)
+    ages = [Sample(labels(outbox=name), age_s) for name, age_s in report.outbox_ages_s.items()]
+    yield Family("ottla_app_outbox_age_seconds", GAUGE, "How long the oldest unsent row of an outbox has waited.", ages)
 
 
 def _durations(counts: HandlerCounts) -> Durations:

@@ -159,7 +159,8 @@ class WorkerPool:
             reasons[f"{missing} of {self._count} processes are not running"] = None
         health = Health(all(each.health.live for each in found), ready=not reasons, reason="; ".join(reasons))
         counts = summed((each for report in found for each in report.handlers), past)
-        return AppReport(health, counts, [each for report in found for each in report.lags])
+        ages = dict(sorted(age for report in found for age in report.outbox_ages_s.items()))
+        return AppReport(health, counts, [each for report in found for each in report.lags], ages)
 
     def stop(self) -> None:
         """Send SIGTERM to all processes."""
