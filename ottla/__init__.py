@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from ottla.app.handlers.errors import ReplyError as ReplyError
     from ottla.app.handlers.errors import RetryLater as RetryLater
     from ottla.app.handlers.message import Message as Message
+    from ottla.app.router import Router as Router
     from ottla.client.admin import Admin as Admin
     from ottla.client.batches import Delivery as Delivery
     from ottla.client.batches import RecordMetadata as RecordMetadata
@@ -66,6 +67,7 @@ _HOMES = {
     "App": "ottla.app.app",
     "AppError": "ottla.app.handlers.errors",
     "NoReplyError": "ottla.app.handlers.errors",
+    "Router": "ottla.app.router",
     "ReplyError": "ottla.app.handlers.errors",
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",

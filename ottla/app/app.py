@@ -1,21 +1,16 @@
 """`ottla.App`, a consumer application made of handlers."""
 
 import asyncio
-import re
 import signal
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from datetime import datetime
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self, TypeVar
 
-from ottla.app.handlers.ack import Ack
-from ottla.app.handlers.batch_handler import BatchHandler
+from ottla.app.call_limits import check_concurrency
 from ottla.app.handlers.errors import AppError
-from ottla.app.handlers.function import Function
-from ottla.app.handlers.handler import Handler
-from ottla.app.handlers.message import Message
-from ottla.app.handlers.options import check_app, check_filter, check_topics, check_type
+from ottla.app.handlers.options import check_app, check_type
 from ottla.app.interrupted_program import InterruptedProgram
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
 from ottla.app.lifecycle.health import FAILED, Health
@@ -24,20 +19,11 @@ from ottla.app.monitoring.metrics import AppReport
 from ottla.app.monitoring.metrics_text import metrics_text
 from ottla.app.ports import ClusterPort
 from ottla.app.record_memory import fetch_bytes
-from ottla.app.replies import reply_pattern
 from ottla.app.route import Middleware
-from ottla.app.scheduled_function import scheduled
-from ottla.app.schedules.schedule import Cron, Interval, Schedule
+from ottla.app.router import Definition, Router
 from ottla.app.sdk import SdkCluster
 from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan
-from ottla.app.subscriptions import (
-    Filter,
-    HandlerSettings,
-    HandlerSubscription,
-    check_subscriptions,
-    subscriptions_of,
-    with_retry_topics,
-)
+from ottla.app.subscriptions import HandlerSubscription, subscriptions_of
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
@@ -46,8 +32,6 @@ from ottla.payloads.decoding import Decoder
 from ottla.payloads.encoding import Encoder
 from ottla.payloads.schemas import Schemas
 from ottla.records.record import Header
-from ottla.retries.core.policy import Retry
-from ottla.retries.core.retry_topics import RetryTopics
 from ottla.retries.outbox_ages import outbox_ages
 
 if TYPE_CHECKING:
@@ -55,7 +39,6 @@ if TYPE_CHECKING:
     from ottla.database import Database
 
 SIGNALS = (signal.SIGTERM, signal.SIGINT)
-F = TypeVar("F", bound=Callable[..., Any])
 T = TypeVar("T")
 
 
@@ -71,7 +54,7 @@ class AppHost(Protocol):
         ...
 
 
-class App:
+class App(Router):
     """Calls handlers with the records of topics. When a handler fails, only later records with the same key wait.
 
     app = ottla.App("billing")
@@ -98,6 +81,7 @@ class App:
         schemas: Schemas | None = None,
         encoders: Mapping[str, Encoder] | None = None,
         max_buffer_bytes: int = 64 << 20,
+        max_concurrency: int | None = None,
     ) -> None:
         """group: the consumer group of all handlers. bootstrap: the addresses of nodes, or a `ClientConfig`.
         auto_offset_reset: where a new group starts.
@@ -110,8 +94,11 @@ class App:
         dead_letters: an `ottla.database.Database` that keeps a searchable copy of the dead letters. schemas: a schema
         registry for decoding values. encoders: encoders by topic, for values that are not sent as JSON.
         max_buffer_bytes: the memory for records that wait for their handlers, in all partitions together; each may
-        always hold one record.
+        always hold one record. max_concurrency: the limit for the running calls of all handlers of single records.
         """
+        super().__init__()
+        check_concurrency("App(max_concurrency)", max_concurrency)
+        self._max_concurrency = max_concurrency
         self.group = group
         self._middleware = middleware
         self._lifespan = lifespan or nullcontext
@@ -131,106 +118,21 @@ class App:
         self._host: AppHost | None = None
         self._program: InterruptedProgram | None = None
 
-    def listen(
-        self,
-        *topics: str | re.Pattern[str],
-        retry: Retry | RetryTopics | None = None,
-        concurrency: int = 16,
-        batch: int = 0,
-        ack: Ack | None = None,
-        filter: Filter | None = None,  # noqa: A002 - the name in Spring Kafka
-        to: str = "",
-        reply: bool | str | re.Pattern[str] = False,
-        timeout: Duration | None = None,
-    ) -> Callable[[F], F]:
-        """Register a function as the handler of topics. The function itself is not changed, so tests can call it
-        directly.
-
-        topics: names, or compiled patterns that match whole names. concurrency: how many records of a partition are
-        processed at a time, each with a different key. batch: the maximum number of records per call; the handler then
-        gets lists. filter: if several handlers listen to a topic, the first one whose filter accepts the
-        message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
-        function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
-        reported in the log. Raises AppError if the function cannot be used as a handler.
-
-        reply: send the return value to the caller of a request. True allows the reply topics of apps; a name or a
-        compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.
-        """
-        if not topics:
-            raise AppError("listen() needs a topic: @app.listen('orders')")
-        check_topics(topics)
-        check_filter(filter)
-        check_type("listen(retry)", retry, Retry | RetryTopics | None, "Retry(attempts=5) or RetryTopics(attempts=5)")
-        check_type("listen(ack)", ack, Ack | None, "an Ack, such as Ack(manual=True)")
-        check_type("listen(concurrency)", concurrency, int, "a whole number")
-        check_type("listen(batch)", batch, int, "a whole number")
-        check_type("listen(to)", to, str, "the name of one topic")
-        check_type("listen(reply)", reply, bool | str | re.Pattern, "True, the name of a topic, or a compiled pattern")
-        own = retry if isinstance(retry, Retry) else Retry()
-        limit_s = None if timeout is None else seconds(timeout, "listen(timeout)")
-        settings = HandlerSettings(own, concurrency, ack or Ack(), batch)
-
-        def add(function: F) -> F:
-            called = Function(function, () if batch else [Message], limit_s)
-            handler: Handler | BatchHandler = (
-                BatchHandler(called, self._schemas)
-                if batch
-                else Handler(called, self._schemas, manual=settings.ack.manual)
-            )
-            listening = HandlerSubscription(topics, handler, settings, filter, to, reply_topics=reply_pattern(reply))
-            check_subscriptions(listening)
-            new = with_retry_topics(listening, retry) if isinstance(retry, RetryTopics) else [listening]
-            for topic in (each for one in new for each in one.topics if isinstance(each, str)):
-                subscriptions_of(topic, [*self._subscriptions, *new])
-            self._subscriptions += new
-            return function
-
-        return add
-
-    def every(
-        self, interval: Duration, *, name: str = "", retry: Retry | None = None, timeout: Duration | None = None
-    ) -> Callable[[F], F]:
-        """Run a function regularly: `@app.every("5m")`. It runs once for the whole group, however many workers there
-        are, and for the first time when the interval has passed once.
-
-        The function may have parameters for the due time (`datetime`) and `ottla.Message`, and `Depends` parameters.
-        name: by which the group recognises the function after a deployment, by default its own. retry: what happens
-        when it fails; the next run takes place in any case. timeout: as for `listen`. Raises AppError, DurationError.
-        """
-        return self._schedule(Interval.of(interval), name, retry, timeout)
-
-    def cron(
-        self,
-        expression: str,
-        timezone: str = "UTC",
-        *,
-        name: str = "",
-        retry: Retry | None = None,
-        timeout: Duration | None = None,
-    ) -> Callable[[F], F]:
-        """Run a function at certain times: `@app.cron("0 6 * * MON-FRI", "Europe/Berlin")`. Everything else is as for
-        `every`.
-
-        expression: minute, hour, day of month, month and day of week. When the clocks change, each time of day still
-        occurs once a day.
-        """
-        return self._schedule(Cron.of(expression, timezone), name, retry, timeout)
-
-    def _schedule(
-        self, times: Interval | Cron, name: str, retry: Retry | None, timeout: Duration | None
-    ) -> Callable[[F], F]:
-        check_type("retry", retry, Retry | None, "a Retry, such as Retry(attempts=5)")
-        limit_s = None if timeout is None else seconds(timeout, "timeout")
-
-        def add(function: F) -> F:
-            schedule = Schedule(name or getattr(function, "__name__", repr(function)), times)
-            new = scheduled(self.group, function, schedule, retry or Retry(), limit_s)
-            if any(each.topics == new.topics for each in self._subscriptions):
-                raise AppError(f"two scheduled functions have the name {schedule.name}: give one of them another name=")
-            self._subscriptions.append(new)
-            return function
-
-        return add
+    def add_definition(self, definition: Definition) -> None:
+        """Subscribe a handler to its topics. Raises AppError if it conflicts with the app or its other handlers."""
+        subscriptions = definition(self.group, self._schemas)
+        for subscription in subscriptions:
+            name, settings = subscription.handler.name, subscription.settings
+            if settings.limits.priority and self._max_concurrency is None:
+                raise AppError(f"{name}: priority= divides the app's capacity, so set App(..., max_concurrency=...)")
+            if settings.schedule and any(other.topics == subscription.topics for other in self._subscriptions):
+                raise AppError(
+                    f"two scheduled functions have the name {settings.schedule.name}: give one of them another name="
+                )
+            for topic in subscription.topics:
+                if isinstance(topic, str):
+                    subscriptions_of(topic, [*self._subscriptions, *subscriptions])
+        self._subscriptions += subscriptions
 
     def check(self) -> None:
         """Raise AppError if `run` would have nothing to do: the app has neither a handler nor a lifespan."""
@@ -251,15 +153,17 @@ class App:
         headers: Sequence[Header] = (),
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
+        ttl: Duration | None = None,
     ) -> None:
         """Send a record, and wait until all in-sync replicas have it. The app must be running.
 
         value: bytes, text, None, or an object that is encoded as JSON or by the topic's encoder. delay, as "5m", or
         deliver_at, a time with a time zone: no consumer gets the record before then. The cluster keeps it, so neither
-        the app nor its workers need to run until then.
+        the app nor its workers need to run until then. ttl: handlers skip the record when this time has passed since
+        it became visible.
         """
         due = DeliveryTime.of(deliver_at, delay)
-        await self._in_own_loop(self._running().answers.publish(topic, value, key, headers, due=due))
+        await self._in_own_loop(self._running().answers.publish(topic, value, key, headers, due=due, ttl=ttl))
 
     async def request(
         self,
@@ -366,7 +270,7 @@ class App:
             raise AppError(f"app {self.group} is already running")
         plan = AppDefinition(
             *(self.group, self._subscriptions, self._middleware, self._lifespan, self._encoders, beside),
-            *(self._drain_s, self._max_buffer_bytes),
+            *(self._drain_s, self._max_buffer_bytes, self._max_concurrency),
         )
         tracing.start()
         try:

@@ -60,7 +60,7 @@ class SdkPartitionOwner:
         elif handler is not None:
             executor = BatchExecutor(dispatcher, self._route, handler)
         else:
-            executor = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency)
+            executor = RecordExecutor(dispatcher, self._route, self._route.settings.concurrency, self._route.limiter)
         LEASE.reset(token)
         self._member.seek(self._where, offset)
         self._member.resume(self._where)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from msgspec import structs
 
+from ottla.app.call_limits import Limiters
 from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.handlers.batch_handler import BatchHandler
 from ottla.app.handlers.handler import Handler
@@ -72,7 +73,9 @@ class PartitionWorkers:
         commits: CommitSchedule,
         drain: Drain,
         memory: BufferMemory,
+        limiters: Limiters,
     ) -> None:
+        self._limiters = limiters
         self._group = group
         self._subscriptions = subscriptions
         self._middleware = middleware
@@ -160,7 +163,9 @@ class PartitionWorkers:
             name = ",".join(each.name for each in handlers)
             counts = HandlerCounts(self._group, name)
             failures = FailureLog(self._group, name, self._cluster.clock)
-            found = self.handlers[handlers] = HandlerState(health, counts, failures)
+            found = self.handlers[handlers] = HandlerState(
+                health, counts, failures, self._limiters.of(handlers, takers[0].settings.limits)
+            )
         return found
 
     def _worker(
@@ -254,7 +259,7 @@ class PartitionWorkers:
         owned = self.all
         found = {
             id(counts): structs.replace(counts, given_up=health.given_up, calls=list(counts.calls))
-            for health, counts, _ in tuple(self.handlers.values())
+            for health, counts, *_ in tuple(self.handlers.values())
         }
         for each in owned.values():
             counts, state = found[id(each.counts)], each.worker.state
@@ -271,6 +276,9 @@ class PartitionWorkers:
         for each in ready.values():
             each.limit_memory(has_memory=self._memory.admits(each.held_bytes))
         rooms = {where: each.room for where, each in ready.items()}
+        for where, worker in ready.items():
+            if not rooms[where] and worker.dispatcher is not None:
+                self.owned[where].counts.hot_keys += worker.dispatcher.report_hot_key()
         if rooms and not any(rooms.values()) and not self.paused:
             return True
         for where, room in rooms.items():

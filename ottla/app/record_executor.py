@@ -9,6 +9,7 @@ from collections.abc import Coroutine
 from contextvars import Context, copy_context
 from typing import Any, Protocol
 
+from ottla.app.call_limits import CallLimiter
 from ottla.app.handlers.cancellation import Cancellation, clear_cancellation
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.dispatcher import Dispatcher
@@ -38,11 +39,14 @@ class RecordHandler(Protocol):
 class RecordExecutor:
     """Processes the records of a dispatcher between `wake` and `drain`."""
 
-    def __init__(self, dispatcher: Dispatcher, caller: RecordHandler, most: int) -> None:
+    def __init__(self, dispatcher: Dispatcher, caller: RecordHandler, most: int, limiter: CallLimiter | None) -> None:
         """most: the maximum number of running handlers. Records that wait for their acknowledgement come on top."""
         self._dispatcher = dispatcher
         self._caller = caller
         self._most = most
+        self._limiter = limiter
+        self._limited: set[asyncio.Task[None]] = set()
+        """The tasks that wait for the limiter. They have no record yet."""
         self._cancellation = Cancellation()
         self._context = self._cancellation.context()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -56,7 +60,7 @@ class RecordExecutor:
     @property
     def busy(self) -> int:
         """The number of running handlers. Records that only wait for their acknowledgement do not count."""
-        return len(self._tasks) - len(self._idle) - self._dispatcher.unacknowledged
+        return len(self._tasks) - len(self._idle) - len(self._limited) - self._dispatcher.unacknowledged
 
     def wake(self) -> None:
         """Check for records to process."""
@@ -74,6 +78,8 @@ class RecordExecutor:
         for each in self._idle:
             each.set()
         self._idle.clear()
+        for task in self._limited:
+            task.cancel()
         if self._tasks:
             _, late = await asyncio.wait(self._tasks, timeout=max_wait_s)
             for task in late:
@@ -103,12 +109,27 @@ class RecordExecutor:
         except Exception:  # noqa: BLE001 - this compares values of user code, for example arrays of numpy
             return True
 
+    async def _begin_limited(self, limiter: CallLimiter, task: asyncio.Task[None]) -> HandlerCall | None:
+        """Wait for the limits, and return the next call. If there is one, the caller must release the limiter."""
+        self._limited.add(task)
+        try:
+            await limiter.acquire()
+        finally:
+            self._limited.remove(task)
+        run = self._dispatcher.begin_call()
+        if run is None:
+            limiter.release()
+        else:
+            limiter.began()
+        return run
+
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
         dispatcher, call, task = self._dispatcher, self._caller.call, asyncio.current_task()
+        limiter = self._limiter
         assert task is not None, "runs in a task"
         while not self._closed:
-            run = dispatcher.begin_call()
+            run = dispatcher.begin_call() if limiter is None else await self._begin_limited(limiter, task)
             if run is None:
                 woken = asyncio.Event()
                 self._idle.append(woken)
@@ -118,7 +139,11 @@ class RecordExecutor:
                 # When this handler first waits, another task looks for more records.
                 self._looks, self._looked_s = True, loop.time()
                 loop.call_soon(self.wake)
-            await call(dispatcher, run)
+            try:
+                await call(dispatcher, run)
+            finally:
+                if limiter is not None:
+                    limiter.release()
             if task.cancelling() or self._has_changed_context():
                 await clear_cancellation()
                 return

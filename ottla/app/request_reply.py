@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import math
 import uuid
 from typing import Any
 
@@ -13,7 +12,6 @@ from ottla.app.value_publisher import ValuePublisher
 from ottla.payloads.decoding import Decoder
 from ottla.records.record import Record
 from ottla.retries import topic_names
-from ottla.retries.core.expiry import EXPIRES_AT
 from ottla.retries.outage import through_outages
 
 log = logging.getLogger("ottla")
@@ -43,10 +41,9 @@ class RequestReply:
         number = uuid.uuid4().bytes
         found = self._open[number] = asyncio.get_running_loop().create_future()
         headers = [(REPLY_TOPIC, self._topic.encode()), (REPLY_PARTITION, FIRST_PARTITION), (CORRELATION, number)]
-        headers.append((EXPIRES_AT, b"%d" % (self._cluster.clock.now_ms() + math.ceil(timeout_s * 1000))))
         try:
             async with asyncio.timeout(timeout_s):
-                await self._answers.publish(topic, value, key, headers)
+                await self._answers.publish(topic, value, key, headers, ttl=max(timeout_s, 0.001))
                 reply = await found
                 if failure := dict(reply.headers).get(FAILURE):
                     raise ReplyError(f"the request to {topic} has failed: {failure.decode(errors='replace')}")

@@ -51,6 +51,7 @@ class Route:
         self.topic = topic
         self.lease = lease
         self.counts = state.counts
+        self.limiter = state.limiter
         self._state = state
         self._subscriptions = subscriptions
         self._unfiltered = subscriptions[0] if subscriptions[0].filter is None else None
@@ -83,10 +84,7 @@ class Route:
     async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
         """Process a record and report the result."""
         record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
-        if record is None:
-            return
-        if record.headers and dispatcher.is_expired(record):
-            self._expired(dispatcher, run.offset)
+        if record is None or (record.headers and self.expire(dispatcher, record, run)):
             return
         self._dispatcher = dispatcher
         message = as_message(record, dispatcher, run.attempt)
@@ -123,11 +121,13 @@ class Route:
                 self._unmatched.discard(run.offset)
             counts.called(perf_counter_ns() - began_ns)
 
-    def _expired(self, dispatcher: Dispatcher, offset: int) -> None:
-        if not self.lease.has_ended:
-            dispatcher.skipped(offset)
-            self.counts.expired += 1
-            self._commits.finished()
+    def expire(self, dispatcher: Dispatcher, record: Record, run: HandlerCall) -> bool:
+        """Finish a record without its handler if it has expired. Returns whether it has."""
+        if not dispatcher.expire(record, run):
+            return False
+        self.counts.expired += 1
+        self._commits.finished()
+        return True
 
     def _without_handler(self, dispatcher: Dispatcher, run: HandlerCall, message: Message) -> None:
         """Skip a record that no filter accepts. If it was waiting for a handler, make it a dead letter instead."""

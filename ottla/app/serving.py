@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from typing import NamedTuple, Protocol
 
+from ottla.app.call_limits import Limiters
 from ottla.app.handlers.handler_threads import has_running_threads
 from ottla.app.lifecycle.health import FAILED, Health
 from ottla.app.lifecycle.process_end import OwnProcess
@@ -48,6 +49,7 @@ class AppDefinition(NamedTuple):
     beside: Sequence[BackgroundWork]
     drain_s: float
     max_buffer_bytes: int
+    max_concurrency: int | None
 
 
 class AppRunner:
@@ -64,6 +66,7 @@ class AppRunner:
         self.questions = RequestReply(cluster, plan.group, self.answers)
         self._lifespan = plan.lifespan()
         memory = BufferMemory(plan.max_buffer_bytes - fetch_bytes(plan.max_buffer_bytes))
+        limiters = Limiters(plan.max_concurrency, cluster.clock)
         suffixes = dict.fromkeys(each.suffix for each in plan.subscriptions)
         self.workers = [
             GroupWorker(
@@ -74,6 +77,7 @@ class AppRunner:
                 self.answers,
                 Drain(plan.drain_s, process is not None),
                 memory,
+                limiters,
             )
             for suffix in suffixes
         ]

@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
+from ottla.app.call_limits import CallLimits
 from ottla.app.handlers.ack import Ack
 from ottla.app.handlers.batch_handler import BatchHandler
 from ottla.app.handlers.errors import AppError
@@ -31,15 +32,16 @@ class HandlerSettings(NamedTuple):
     batch: int
     step: RetryTopicStep | None = None
     schedule: Schedule | None = None
+    limits: CallLimits = CallLimits()
+    dead_letter_expired: bool = False
 
     @property
     def dispatch_settings(self) -> DispatchSettings:
         """The dispatcher's settings."""
-        if self.batch:
-            return DispatchSettings(self.retry, HandlerLimits(self.batch, together=True))
+        limits = HandlerLimits(self.batch, together=True) if self.batch else HandlerLimits(self.concurrency)
         # In the main topic, a due time is a producer's header, which could hold up a key for ever.
         is_retry_topic = self.step is not None and self.step.number > 0
-        return DispatchSettings(self.retry, HandlerLimits(self.concurrency), delayed=is_retry_topic)
+        return DispatchSettings(self.retry, limits, is_retry_topic, dead_letter_expired=self.dead_letter_expired)
 
 
 class HandlerSubscription(NamedTuple):
@@ -83,7 +85,9 @@ def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -
     takers = [each for each in subscriptions if each.takes(topic)]
     if any(each.settings != takers[0].settings for each in takers):
         names = ", ".join(each.handler.name for each in takers)
-        raise AppError(f"{names} all listen to {topic}: give them the same retry, concurrency, ack and batch")
+        raise AppError(
+            f"{names} all listen to {topic}: give them the same options, except filter, to, reply and timeout"
+        )
     if len(takers) > 1 and takers[0].settings.batch:
         names = " and ".join(each.handler.name for each in takers)
         raise AppError(f"{names} are both batch handlers of {topic}: a topic can have only one")
@@ -101,6 +105,8 @@ def check_subscriptions(listening: HandlerSubscription) -> None:
         raise AppError(
             f"{name}: ack=Ack(manual=True) does not work with batches, which are acknowledged when the handler returns"
         )
+    if settings.batch and settings.limits != CallLimits():
+        raise AppError(f"{name}: rate_limit=, max_concurrency= and priority= do not work with batches")
     if settings.batch and (listening.filter is not None or listening.answers_to or listening.reply_topics):
         raise AppError(f"{name}: filter=, to= and reply= do not work with batches")
 

@@ -8,8 +8,11 @@ from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
+from ottla.clock import wall_ms
+from ottla.durations import Duration
 from ottla.payloads.encoding import Encoder, Plain
 from ottla.records.record import Header
+from ottla.retries.core.expiry import expiry_header
 from ottla.retries.ports import NewRecord
 
 
@@ -31,13 +34,19 @@ class ValuePublisher:
         *,
         partition: int | None = None,
         due: DeliveryTime | None = None,
+        ttl: Duration | None = None,
     ) -> None:
-        """Encode and send a value. due: when consumers get it, None for at once.
+        """Encode and send a value. due: when consumers get it, None for at once. ttl: counted from then.
 
         Raises PayloadError if it cannot be encoded, LostPartitionError in a handler that is too late, and errors of the
         cluster.
         """
         checked_headers_size(headers)
+        if ttl is not None:
+            # In a test, the cluster's clock differs from the one that `due` refers to.
+            now_ms = wall_ms()
+            start_ms = self._cluster.clock.now_ms() + (0 if due is None else max(0, due.wall_ms(now_ms) - now_ms))
+            headers = [*headers, expiry_header(start_ms, ttl, "send(ttl)")]
         data = await self._encoders.get(topic, self._plain).encode(topic, value)
         check_lease()
         if tracing.is_active:

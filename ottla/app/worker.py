@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Mapping, Sequence
 
+from ottla.app.call_limits import Limiters
 from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.monitoring.long_calls import LongCalls
 from ottla.app.monitoring.metrics import PartitionLag
@@ -61,6 +62,7 @@ class GroupWorker:
         answers: ValuePublisher,
         drain: Drain,
         memory: BufferMemory,
+        limiters: Limiters,
     ) -> None:
         for topic in (each for listening in subscriptions for each in listening.topics):
             if isinstance(topic, str):
@@ -72,7 +74,7 @@ class GroupWorker:
         self._largest = 64 << 10
         self._commits = CommitSchedule([each.settings.ack for each in subscriptions])
         self.partitions = PartitionWorkers(
-            *(group, subscriptions, middleware, cluster, answers), self._commits, drain, memory
+            *(group, subscriptions, middleware, cluster, answers), self._commits, drain, memory, limiters
         )
         self._ends: Mapping[TopicPartition, int] = {}
         self._member: ConsumerPort

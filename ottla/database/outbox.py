@@ -24,6 +24,7 @@ from ottla.database.sessions import Blocking
 from ottla.durations import Duration
 from ottla.payloads.encoding import encode
 from ottla.records.record import Header
+from ottla.retries.core.expiry import expiry_header
 from ottla.retries.core.message_id import OUTBOX_ID
 
 if TYPE_CHECKING:
@@ -67,12 +68,14 @@ class Outbox:
         headers: Sequence[Header] = (),
         delay: Duration | None = None,
         deliver_at: datetime | None = None,
+        ttl: Duration | None = None,
     ) -> None:
         """Add a record that is sent when the session's transaction is committed.
 
         value: bytes, text, None, or an object that is written as JSON. delay, as "5m", or deliver_at, a time with a
-        time zone: no consumer gets the record before then. The delay begins with this call. With an AsyncConnection,
-        call `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError,
+        time zone: no consumer gets the record before then. The delay begins with this call. ttl: as for `App.send`;
+        it includes the time in the outbox. With an AsyncConnection, call
+        `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError,
         and TypeError for a header whose value is not bytes or None.
         """
         if not topic:
@@ -80,6 +83,9 @@ class Outbox:
         checked_headers_size(headers)
         if tracing.is_active:
             headers = tracing.headers(topic, headers)
+        deliver_at_ms = _deliver_at_ms(deliver_at, delay)
+        if ttl is not None:
+            headers = [*headers, expiry_header(max(time.time_ns() // 1_000_000, deliver_at_ms or 0), ttl, "add(ttl)")]
         row = {
             "name": self._name,
             "topic": topic,
@@ -87,7 +93,7 @@ class Outbox:
             "value": encode(value),
             "headers": msgspec.json.encode([*headers, (OUTBOX_ID, uuid4().hex.encode())]).decode(),
             "added_at": datetime.now(UTC),
-            "deliver_at_ms": _deliver_at_ms(deliver_at, delay),
+            "deliver_at_ms": deliver_at_ms,
         }
         if isinstance(session, AsyncConnection):
             raise DatabaseError("with an AsyncConnection, write `await connection.run_sync(outbox.add, topic, value)`")

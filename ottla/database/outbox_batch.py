@@ -48,8 +48,8 @@ class OutboxBatch:
         try:
             # `send` then need not look the topic up, and has queued all rows before the first batch leaves.
             await self._producer.partitions_for(rows[0].topic)
-        except ClientError as error:
-            self._closed.add(rows[0].topic, error)
+        except ClientError as unavailable:
+            self._closed.add(rows[0].topic, unavailable)
             return
         # A batch is refused as a whole, even if only one record is the reason.
         doubtful = [

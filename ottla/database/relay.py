@@ -55,10 +55,12 @@ class Relay:
     async def _measure_age(self) -> None:
         await asyncio.sleep(AGE_EVERY_S)
         try:
-            outbox_ages.oldest_row_s[self] = self._name, await self._database.run(oldest_row_age_s, self._name) or 0.0
+            age_s = await self._database.run(oldest_row_age_s, self._name)
         except BaseException:
+            # While the database is unavailable, the age is unknown.
             outbox_ages.oldest_row_s.pop(self, None)
             raise
+        outbox_ages.oldest_row_s[self] = self._name, age_s or 0.0
 
     async def drain(self) -> None:
         """Send records until none wait. Raises SQLAlchemyError or OSError when the database is unavailable."""

@@ -13,7 +13,7 @@ from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.core.engine import RetryEngine
-from ottla.retries.core.expiry import is_expired
+from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.finished_offsets import encode, is_reset
 from ottla.retries.core.handler_health import FAILING_KEYS, HandlerHealth
 from ottla.retries.core.key_scheduler import NEVER_MS, HandlerLimits
@@ -33,6 +33,8 @@ log = logging.getLogger("ottla")
 ORPHANED = FailureReason(message="its topic was deleted while it waited for a retry")
 REASON_MAX = 500
 """The length of the text in the retry log that says why a record failed."""
+KEY_SHOWN = 40
+EXPIRED = FailureReason(message="its time to live has passed", non_retryable=True)
 BROKEN_OFF = FailureReason(message="its consumer's stream ended each time before it was acknowledged")
 
 
@@ -49,6 +51,7 @@ class DispatchSettings(NamedTuple):
     by_key: bool = True
     health: HandlerHealth | None = None
     process: ProcessCalls | None = None
+    dead_letter_expired: bool = False
 
 
 class PartitionState(NamedTuple):
@@ -93,7 +96,7 @@ class Dispatcher:
         self.buffered = BufferedRecords()
         self.has_memory = True
         """Whether the caller has memory for more records."""
-        self._woken_ms = 0
+        self._woken_ms = self._hot_key_check_ms = 0
         self._changed = asyncio.Event()
         self._writer: ActionWriter
         self._calls: PartitionCalls | None = None
@@ -213,15 +216,18 @@ class Dispatcher:
         if self._engine.has_actions:
             self._writer.wake()
 
-    def skipped(self, offset: int) -> None:
-        """Report that a record needs no handling."""
-        self._engine.skipped(offset)
-        self.buffered.release((offset,))
-        self._signal_change()
-
-    def is_expired(self, record: Record) -> bool:
-        """Return whether it is too late to handle a record."""
-        return is_expired(record.headers, self._clock.now_ms())
+    def expire(self, record: Record, run: HandlerCall) -> bool:
+        """End a call whose record has expired, and return whether it has. A redriven record never expires."""
+        expiry_ms = expires_at_ms(record.headers)
+        if expiry_ms is None or expiry_ms > self._clock.now_ms() or (run.place and run.place.among_dead_letters):
+            return False
+        if self._settings.dead_letter_expired:
+            self.failed(run.offset, EXPIRED, Failure(non_retryable=True))
+        else:
+            self._engine.skipped(run.offset)
+            self.buffered.release((run.offset,))
+            self._signal_change()
+        return True
 
     def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given
@@ -258,6 +264,20 @@ class Dispatcher:
                 stuck,
             )
         self._signal_change()
+
+    def report_hot_key(self) -> bool:
+        """Log the key whose records fill the read-ahead, at most once a minute. Call it while no more may be read.
+        Returns whether there was a line.
+        """
+        now_ms = self._clock.now_ms()
+        if now_ms < self._hot_key_check_ms:
+            return False
+        hot = self._engine.hot_key()
+        self._hot_key_check_ms = now_ms + (1000 if hot is None else 60_000)
+        if hot is not None:
+            text = "%d records of the key %r fill the read-ahead, so later records of other keys wait"
+            self.lines.write(logging.WARNING, text, hot[1], hot[0][:KEY_SHOWN].decode(errors="backslashreplace"))
+        return hot is not None
 
     def returned(self, offset: int) -> None:
         """Report that a record was not handled, and that this does not count as an attempt."""
@@ -308,9 +328,11 @@ class Dispatcher:
             self._retry_log.close()
 
     async def settle(self) -> bool:
-        """Wait until everything decided so far is written. Returns False if `run` has ended, so that this
+        """Wait until everything is written that the last commit needs. Returns False if `run` has ended, so that this
         is unknown.
         """
+        self._engine.prepare_last_commit()
+        self._signal_change()
         return await self._writer.settle()
 
     def close(self) -> None:

@@ -1,7 +1,8 @@
 """Connects Ottla's clients to the in-memory cluster of `TestApp` instead of brokers."""
 
 import asyncio
-from collections.abc import Callable, Coroutine
+import time
+from collections.abc import Callable, Coroutine, Sequence
 from functools import partial
 from random import randrange
 from typing import Any, cast
@@ -11,7 +12,9 @@ import grpc.aio
 from ottla.client.delayed.due import DeliveryTime
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.key_partition import partition_for_key
+from ottla.records.record import Header
 from ottla.records.stream import decode_batches
+from ottla.retries.core.expiry import EXPIRES_AT, expires_at_ms
 from ottla.retries.ports import NewRecord
 from ottla.testing.memory_cluster import MemoryCluster
 from ottla.v1 import admin_pb2, common_pb2, log_pb2, messaging_pb2
@@ -158,7 +161,7 @@ def _append(cluster: MemoryCluster, part: log_pb2.PartitionProduce) -> log_pb2.P
         return produced
     produced.base_offset = cluster.topics[part.topic][part.partition].end
     for _, timestamp_ms, key, value, headers in decode_batches(part.batches):
-        cluster.append(part.topic, part.partition, NewRecord(key, value, headers, timestamp_ms))
+        cluster.append(part.topic, part.partition, NewRecord(key, value, _simulated(cluster, headers), timestamp_ms))
     return produced
 
 
@@ -176,10 +179,19 @@ def _publish(cluster: MemoryCluster, request: messaging_pb2.PublishRequest) -> m
         partition = randrange(count) if key is None else partition_for_key(key, count)
         if request.HasField("partition"):
             partition = request.partition
-        record = NewRecord(key, value, headers, each.timestamp_ms or None)
+        record = NewRecord(key, value, _simulated(cluster, headers), each.timestamp_ms or None)
         cluster.append_later(due, request.topic, partition, record)
         published.append(messaging_pb2.PublishedRecord(partition=partition, offset=-1))
     return messaging_pb2.PublishResponse(records=published)
+
+
+def _simulated(cluster: MemoryCluster, headers: Sequence[Header]) -> Sequence[Header]:
+    """Return the headers with their expiry in simulated time."""
+    expiry_ms = expires_at_ms(headers)
+    if expiry_ms is None:
+        return headers
+    simulated = b"%d" % max(0, expiry_ms - time.time_ns() // 1_000_000 + cluster.clock.now_ms())
+    return [(name, simulated if name == EXPIRES_AT else value) for name, value in headers]
 
 
 def _error(code: ErrorCode, message: str) -> common_pb2.Error:

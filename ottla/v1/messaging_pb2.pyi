@@ -71,6 +71,7 @@ class PublishRequest(_message.Message):
     PARTITION_FIELD_NUMBER: _builtins.int
     DELIVER_AT_FIELD_NUMBER: _builtins.int
     DELAY_MS_FIELD_NUMBER: _builtins.int
+    TTL_MS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     request_id: _builtins.str
     """A new UUID for each request (AIP-155). A request that is repeated within five minutes, at any node, is appended
@@ -83,6 +84,10 @@ class PublishRequest(_message.Message):
     """
     delay_ms: _builtins.int
     """Like deliver_at, but as a delay that starts when the request is accepted. Set only one of the two."""
+    ttl_ms: _builtins.int
+    """Time to live, from when the records are visible. Consume, Pull and handlers skip a record after it. Other clients
+    see the header ottla-expires-at, in milliseconds since the epoch. 0: no limit; at most 366 days.
+    """
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[_log_pb2.Record]:
         """offset is ignored."""
@@ -100,10 +105,11 @@ class PublishRequest(_message.Message):
         partition: _builtins.int | None = ...,
         deliver_at: _timestamp_pb2.Timestamp | None = ...,
         delay_ms: _builtins.int = ...,
+        ttl_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_partition", b"_partition", "deliver_at", b"deliver_at", "partition", b"partition"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partition", b"_partition", "delay_ms", b"delay_ms", "deliver_at", b"deliver_at", "partition", b"partition", "records", b"records", "request_id", b"request_id", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partition", b"_partition", "delay_ms", b"delay_ms", "deliver_at", b"deliver_at", "partition", b"partition", "records", b"records", "request_id", b"request_id", "topic", b"topic", "ttl_ms", b"ttl_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__partition: _TypeAlias = _typing.Literal["partition"]  # noqa: Y015
     _WhichOneofArgType__partition: _TypeAlias = _typing.Literal["_partition", b"_partition"]  # noqa: Y015
@@ -200,6 +206,26 @@ Global___StreamPublishResponse: _TypeAlias = StreamPublishResponse  # noqa: Y015
 class Subscription(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class PrioritiesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     TOPIC_PATTERN_FIELD_NUMBER: _builtins.int
@@ -212,6 +238,8 @@ class Subscription(_message.Message):
     MAX_DELIVERIES_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
     SHOW_ASSIGNMENTS_FIELD_NUMBER: _builtins.int
+    PRIORITIES_FIELD_NUMBER: _builtins.int
+    DEAD_LETTER_EXPIRED_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic_pattern: _builtins.str
     """An RE2 pattern that matches whole topic names. Set either this or topics."""
@@ -236,8 +264,16 @@ class Subscription(_message.Message):
     """Use key_text and value_text instead of bytes."""
     show_assignments: _builtins.bool
     """Report the partitions of this stream in `assigned`."""
+    dead_letter_expired: _builtins.bool
+    """An expired record goes to GROUP.dead-letters, instead of being skipped."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def priorities(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """Topics with a higher number get the free capacity first; the default is 0. One turn in ten goes to the partition
+        that has waited longest.
+        """
+
     def __init__(
         self,
         *,
@@ -253,10 +289,12 @@ class Subscription(_message.Message):
         max_deliveries: _builtins.int = ...,
         text: _builtins.bool = ...,
         show_assignments: _builtins.bool = ...,
+        priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        dead_letter_expired: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group", b"group", "instance_id", b"instance_id", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_response_bytes", b"max_response_bytes", "order", b"order", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letter_expired", b"dead_letter_expired", "group", b"group", "instance_id", b"instance_id", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_response_bytes", b"max_response_bytes", "order", b"order", "priorities", b"priorities", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -413,6 +451,26 @@ Global___ConsumeResponse: _TypeAlias = ConsumeResponse  # noqa: Y015
 class PullRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class PrioritiesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     GROUP_FIELD_NUMBER: _builtins.int
     TOPICS_FIELD_NUMBER: _builtins.int
     MAX_RECORDS_FIELD_NUMBER: _builtins.int
@@ -420,6 +478,7 @@ class PullRequest(_message.Message):
     ACK_DEADLINE_MS_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
     MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
+    PRIORITIES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
     """0 means 100."""
@@ -438,6 +497,10 @@ class PullRequest(_message.Message):
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Required in the first call for a group; optional afterwards."""
 
+    @_builtins.property
+    def priorities(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """As in Subscription. All calls for a group must have the same ones, or none."""
+
     def __init__(
         self,
         *,
@@ -448,10 +511,11 @@ class PullRequest(_message.Message):
         ack_deadline_ms: _builtins.int = ...,
         text: _builtins.bool = ...,
         max_response_bytes: _builtins.int = ...,
+        priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "text", b"text", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "priorities", b"priorities", "text", b"text", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -12,7 +12,7 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.received import put
 from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
-from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
@@ -120,6 +120,8 @@ class GrpcConsume:
             max_records=min(wanted.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
             max_bytes=min(wanted.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
             max_deliveries=wanted.max_deliveries,
+            priorities=checked_priorities(wanted.priorities, topics),
+            dead_letter_expired=wanted.dead_letter_expired,
         )
 
 

@@ -1,7 +1,9 @@
 """Adds plain records from gRPC clients to record batches."""
 
+from collections.abc import Sequence
+
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.records.record import BatchBuilder
+from ottla.records.record import BatchBuilder, Header
 from ottla.storage.errors import InvalidTimestampError
 from ottla.v1 import log_pb2 as pb
 
@@ -15,15 +17,17 @@ def key_of(record: pb.Record) -> bytes | None:
     return record.key_text.encode()
 
 
-def add(builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int) -> None:
-    """Append a record to a batch. key: the result of `key_of`. Raises InvalidRequestError, InvalidTimestampError."""
+def add(
+    builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int, more: Sequence[Header] = ()
+) -> None:
+    """Append a record. key: from `key_of`. more: headers. Raises InvalidRequestError, InvalidTimestampError."""
     if record.timestamp_ms < 0:
         raise InvalidTimestampError(f"record timestamp {record.timestamp_ms} is negative; omit it for the current time")
     builder.append(
         record.timestamp_ms or now_wall_ms,
         key,
         _value_of(record),
-        [(header.key, header.value if header.HasField("value") else None) for header in record.headers],
+        [*((header.key, header.value if header.HasField("value") else None) for header in record.headers), *more],
     )
 
 

@@ -20,6 +20,8 @@ from ottla.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
+from ottla.retries.core.expiry import EXPIRES_AT
+from ottla.retries.core.policy import DELAY_MAX_MS
 from ottla.storage.producers.request_ids import id_of
 from ottla.v1 import messaging_pb2 as pb
 
@@ -141,6 +143,8 @@ def _check(request: pb.PublishRequest) -> None:
         raise InvalidRequestError("the request has no topic")
     if not request.records:
         raise InvalidRequestError("the request has no records")
+    if not 0 <= request.ttl_ms <= DELAY_MAX_MS:
+        raise InvalidRequestError(f"ttl_ms is {request.ttl_ms}: use 1 to {DELAY_MAX_MS}, or omit it for no limit")
     if len(request.request_id) > REQUEST_ID_MAX:
         raise InvalidRequestError(
             f"the request id has {len(request.request_id)} characters; the maximum is {REQUEST_ID_MAX}: use a UUID"
@@ -153,6 +157,7 @@ def _packed(
     """Encode one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
     stamp_ms = now_ms if due is None else due.wall_ms
     producer_id = id_of(f"{len(caller.principal)} {caller.principal} {request.request_id or uuid4().hex}")
+    expiry = [(EXPIRES_AT, b"%d" % (max(now_ms, stamp_ms) + request.ttl_ms))] if request.ttl_ms else []
     fixed = request.partition if request.HasField("partition") else None
     if fixed is not None and not 0 <= fixed < partitions:
         raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")
@@ -168,7 +173,7 @@ def _packed(
         found = builders.get(partition)
         if found is None:
             found = builders[partition] = BatchBuilder(), []
-        packing.add(found[0], record, key, stamp_ms)
+        packing.add(found[0], record, key, stamp_ms, expiry)
         found[1].append(position)
     return [
         PartitionPublish(

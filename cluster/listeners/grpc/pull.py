@@ -3,6 +3,7 @@
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.received import put
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
+from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.pull_service import Acknowledge, NegativeAck, PullService, Receive, ReturnRecords
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
@@ -69,6 +70,7 @@ class GrpcPull:
             ),
             wait_ms,
             deadline_ms,
+            checked_priorities(request.priorities, request.topics),
         )
         found = await self._pulls.pull_records(take, _max_wait_s(wait_ms / 1000, time_left_s))
         response = pb.PullResponse()

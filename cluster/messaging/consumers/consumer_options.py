@@ -1,21 +1,34 @@
 """The options of a client's consumer."""
 
+from collections.abc import Collection, Mapping
+from types import MappingProxyType
 from typing import NamedTuple
 
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
+from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.retries.core.key_scheduler import HandlerLimits
 from ottla.retries.core.policy import Exponential, Retry
 from ottla.retries.dispatcher import DispatchSettings
 
 NEVER = 2**31
 """A practically unlimited number of deliveries."""
+PRIORITIES_MAX = 100
+
+
+def checked_priorities(priorities: Mapping[str, int], topics: Collection[str]) -> dict[str, int]:
+    """Return a request's priorities. topics: those that it reads, none for a pattern. Raises InvalidRequestError."""
+    if len(priorities) > PRIORITIES_MAX:
+        raise InvalidRequestError(f"there are {len(priorities)} priorities; the maximum is {PRIORITIES_MAX}")
+    if topics and (unknown := priorities.keys() - set(topics)):
+        raise InvalidRequestError(f"priorities names {min(unknown)[:250]!r}, which is not in topics: add or remove it")
+    return dict(priorities)
 
 
 class ConsumerOptions(NamedTuple):
     """The options that a client has requested.
 
     latest: start at the end of a partition for which the group has no committed offset. by_key: deliver the next record
-    of a key only after the previous one is acknowledged. max_deliveries: 0 for no limit.
+    of a key only after the previous one is acknowledged. max_deliveries: 0 for no limit. priorities: by topic.
     """
 
     subscription: GroupSubscription
@@ -24,6 +37,8 @@ class ConsumerOptions(NamedTuple):
     max_records: int
     max_bytes: int
     max_deliveries: int
+    priorities: Mapping[str, int] = MappingProxyType({})
+    dead_letter_expired: bool = False
 
     def dispatch_settings(self) -> DispatchSettings:
         """Return the settings for dispatchers.
@@ -39,6 +54,8 @@ class ConsumerOptions(NamedTuple):
                 in_memory=3 if self.by_key else NEVER,
                 in_memory_for="5s" if self.by_key else "8760h",
             ),
-            HandlerLimits(concurrency=self.max_records, window=max(2 * self.max_records, 1000)),
+            # The client is told that its acknowledgements are committed.
+            HandlerLimits(self.max_records, window=max(2 * self.max_records, 1000), exact_commits=True),
             by_key=self.by_key,
+            dead_letter_expired=self.dead_letter_expired,
         )

@@ -1,6 +1,7 @@
 """Delivers the records of one partition and tracks which are in flight."""
 
 import asyncio
+import logging
 from collections import deque
 from typing import NamedTuple, Protocol
 
@@ -22,6 +23,7 @@ PARTITION_BYTES = 8 << 20
 """The memory for the records of one partition in one consumer."""
 READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, more are read only when none of them may be delivered."""
+MAX_EXPIRED_PER_STEP = 100
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 NACKED = FailureReason(message="not acknowledged by its consumer")
 
@@ -160,22 +162,27 @@ class InFlightRecords:
 
     def next(self) -> DeliveredRecord | None:
         """Return the next record that may be delivered."""
-        while not self._closed:
+        expired = 0
+        # Each expired record wakes this partition again, so it may stop after some.
+        while not self._closed and expired < MAX_EXPIRED_PER_STEP:
             if self._fetched:
                 run, record = self._fetched.popleft()
-                return self._delivery(run, record)
-            found = self.dispatcher.begin_call()
-            if found is None:
+            elif (call := self.dispatcher.begin_call()) is None:
                 if not self._found_nothing:
                     self._found_nothing = True
                     self._moved.set()
-                return None
-            here = self.dispatcher.buffered_record(found.offset)
-            if here is not None:
-                return self._delivery(found, here)
-            task = asyncio.get_running_loop().create_task(self._fetch(found))
-            self._fetching[task] = found
-            task.add_done_callback(self._ended)
+                break
+            elif (buffered := self.dispatcher.buffered_record(call.offset)) is None:
+                task = asyncio.get_running_loop().create_task(self._fetch(call))
+                self._fetching[task] = call
+                task.add_done_callback(self._ended)
+                continue
+            else:
+                run, record = call, buffered
+            if not (record.headers and self.dispatcher.expire(record, run)):
+                return self._delivery(run, record)
+            self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
+            expired += 1
         return None
 
     def _delivery(self, run: HandlerCall, record: Record) -> DeliveredRecord:
@@ -319,6 +326,7 @@ class InFlightRecords:
                 self._moved.clear()
                 await self._moved.wait()
             while not self.dispatcher.room or not self._memory.admits(self.dispatcher.buffered.size):
+                self.dispatcher.report_hot_key()
                 self._moved.clear()
                 self._memory.wake_later(self._moved)
                 await self._moved.wait()

@@ -1,7 +1,7 @@
 """The records that are delivered to one client, over all its partitions."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.in_flight_records import (
@@ -11,6 +11,7 @@ from ottla.cluster.messaging.consumers.in_flight_records import (
     RecordMemory,
 )
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.ports import LogReader
 
@@ -25,8 +26,12 @@ class OutstandingRecords:
         memory: RecordMemory,
         commits: OffsetCommitter,
         consumer_changed: asyncio.Event,
+        priorities: Mapping[str, int],
     ) -> None:
-        """name: unique in the cluster. consumer_changed: set when there may be something to send to the client."""
+        """name: unique in the cluster. consumer_changed: set when there may be something to send to the client.
+        priorities: by topic.
+        """
+        self.priorities = priorities
         self._name = name
         self._limit = limit
         self._memory = memory
@@ -34,7 +39,7 @@ class OutstandingRecords:
         self._consumer_changed = consumer_changed
         self._partitions: dict[str, InFlightRecords] = {}
         self._latest: dict[tuple[str, int], InFlightRecords] = {}
-        self._ready: dict[InFlightRecords, None] = {}
+        self._ready = PriorityQueue[InFlightRecords]()
         self._readings = 0
         self._held: DeliveredRecord | None = None
         self._last: DeliveredRecord | None = None
@@ -69,14 +74,17 @@ class OutstandingRecords:
     def _forget(self, closed: InFlightRecords, *, committed: bool) -> None:
         self._commits.close_partition(closed.dispatcher, kept=committed)
         del self._partitions[closed.name]
-        self._ready.pop(closed, None)
+        self._ready.discard(closed, self._priority(closed))
         closed.release()
 
     def mark_ready(self, partition: InFlightRecords) -> None:
         """Add a partition that may have a record to deliver."""
-        self._ready[partition] = None
+        self._ready.add(partition, self._priority(partition))
         # Records that went to the retry log or the dead letters have moved the committed offset, too.
         self._commit_and_wake_stream()
+
+    def _priority(self, partition: InFlightRecords) -> int:
+        return self.priorities.get(partition.dispatcher.source.topic, 0)
 
     def _commit_and_wake_stream(self) -> None:
         self._commits.schedule_commit()
@@ -112,11 +120,10 @@ class OutstandingRecords:
     def _next_record(self) -> DeliveredRecord | None:
         """Return the next record, from each partition in turn."""
         while self._ready and not self._limit.is_spent:
-            partition = next(iter(self._ready))
-            del self._ready[partition]
+            partition = self._ready.pop()
             record = partition.next()
             if record is not None:
-                self._ready[partition] = None
+                self._ready.add(partition, self._priority(partition))
                 return record
         return None
 

@@ -15,7 +15,7 @@ import msgspec
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
-from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
@@ -57,6 +57,7 @@ class Receive(msgspec.Struct, frozen=True, tag=True):
     max_bytes: int
     wait_ms: int
     deadline_ms: int
+    priorities: dict[str, int] = {}
 
 
 class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
@@ -278,11 +279,17 @@ class PullService:
                 raise InvalidRequestError(
                     f"group {asked.group} reads {', '.join(found.topics)}: leave topics out, or use another group"
                 )
+            if asked.priorities and asked.priorities != found.priorities:
+                raise InvalidRequestError(
+                    f"group {asked.group} is read with the priorities {found.priorities}: use those, or none"
+                )
             return found
         topics = asked.topics or self._topics_of(asked)
         self._check_rights(asked, topics)
         wanted = GroupSubscription(asked.group, topics, "", None, REBALANCE_MS)
-        terms = ConsumerOptions(wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0)
+        terms = ConsumerOptions(
+            wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, checked_priorities(asked.priorities, topics)
+        )
         # All clients of the group share this member, so it must not depend on the rights of the first one.
         member = THIS_BROKER._replace(host=asked.caller.host, client_id=asked.caller.client_id)
         consumer = self._deliveries.open(member, terms)

@@ -37,6 +37,7 @@ class PulledGroup:
 
     def __init__(self, consumer: HostedConsumer, topics: Sequence[str]) -> None:
         self.topics = topics
+        self.priorities = consumer.records.priorities
         self._consumer = consumer
         self._turn = asyncio.Lock()
         self._deadlines: list[tuple[float, str]] = []

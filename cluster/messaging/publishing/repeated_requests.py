@@ -7,7 +7,8 @@ from ottla.records.batch import HEADER_BYTES, parse_header
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
-from ottla.records.record import decode_batch
+from ottla.records.record import Record, decode_batch
+from ottla.retries.core.expiry import EXPIRES_AT
 from ottla.storage.errors import OffsetOutOfRangeError
 
 
@@ -28,8 +29,8 @@ async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
 async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
     """Raise InvalidRecordError when two batches differ in more than their timestamps.
 
-    `sent` is not compressed. Timestamps may differ because the node sets missing ones. Batches with different numbers
-    of records are not compared.
+    `sent` is not compressed. Timestamps and expiries may differ because the node sets them. Batches with different
+    numbers of records are not compared.
     """
     known, given = parse_header(kept), parse_header(sent)
     if known.records_count != given.records_count:
@@ -43,9 +44,13 @@ async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
         records = await run_in_cpu_thread(decode_batch, kept)
     yield_budget = YieldBudget()
     for one, other in zip(records, decode_batch(sent), strict=True):
-        if (one.key, one.value, one.headers) != (other.key, other.value, other.headers):
+        if _content(one) != _content(other):
             raise InvalidRecordError(
                 f"an earlier request with this id contained other records for {where}, and these were not stored: give "
                 f"each request its own id"
             )
         await yield_budget.pause()
+
+
+def _content(record: Record) -> object:
+    return record.key, record.value, [header for header in record.headers if header[0] != EXPIRES_AT]

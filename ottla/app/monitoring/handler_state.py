@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from ottla.app.call_limits import CallLimiter
 from ottla.app.monitoring.failure_log import FailureLog
 from ottla.app.monitoring.metrics import HandlerCounts
 from ottla.retries.core.handler_health import HandlerHealth
@@ -13,3 +14,5 @@ class HandlerState(NamedTuple):
     health: HandlerHealth
     counts: HandlerCounts
     failures: FailureLog
+    limiter: CallLimiter | None
+    """None if neither the handlers nor their app have limits."""

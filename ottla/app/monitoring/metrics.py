@@ -26,6 +26,7 @@ class HandlerCounts(msgspec.Struct):
     given_up: int = 0
     filtered: int = 0
     expired: int = 0
+    hot_keys: int = 0
     total_ns: int = 0
     calls: list[int] = msgspec.field(default_factory=lambda: [0] * Durations.SIZE)
     """The number of calls by duration, as in `Durations`."""
@@ -54,6 +55,7 @@ class HandlerCounts(msgspec.Struct):
         self.given_up += other.given_up
         self.filtered += other.filtered
         self.expired += other.expired
+        self.hot_keys += other.hot_keys
         self.total_ns += other.total_ns
         self.calls = [one + another for one, another in zip(self.calls, other.calls, strict=True)]
 

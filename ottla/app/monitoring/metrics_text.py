@@ -21,6 +21,7 @@ _HANDLER_METRICS: list[tuple[str, MetricKind, str, Callable[[HandlerCounts], flo
     ),
     ("records_filtered_total", COUNTER, "Records that no filter has accepted.", lambda each: each.filtered),
     ("records_expired_total", COUNTER, "Records that had expired before their turn.", lambda each: each.expired),
+    ("hot_keys_total", COUNTER, "Minutes in which one key filled a partition's read-ahead.", lambda it: it.hot_keys),
     ("records_in_flight", GAUGE, "Records that handlers are working on.", lambda each: each.in_flight),
     ("records_waiting_for_retry", GAUGE, "Records that have failed and wait.", lambda each: each.waiting),
     ("handler_outage", GAUGE, "1 if ten keys fail in a row, so that the handler pauses.", lambda each: each.is_outage),

@@ -21,7 +21,7 @@ from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, OUTAGE, Att
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, PendingRecord
-from ottla.retries.core.key_scheduler import HandlerLimits, KeyScheduler
+from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
 from ottla.retries.core.pending_records import PendingRecords
 from ottla.retries.core.pending_writes import PendingWrites
 from ottla.retries.core.policy import Failure, Retry
@@ -33,8 +33,8 @@ from ottla.retries.core.retry_log_state import RecordLocation, RetryingRecord, R
 from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SourceProgress
 
-WAITING_MAX = 100_000
-"""The maximum number of unfinished records, each of half a kilobyte; beyond it, the partition stops fetching."""
+CAREFUL_RECORDS = 2000
+"""How many records are handled one by one after crashes whose cause is unknown."""
 UNLIMITED_PAUSE_MS = 1000
 """Replaces a delay of 0 while the number of attempts is unlimited."""
 
@@ -67,7 +67,7 @@ class RetryEngine:
         self._writes = PendingWrites()
         self._attempt_logged: deque[PendingRecord] = deque()
         crashes_unseen = retry_state.claims_in_vain >= CRASHES_TOGETHER and not retry_state.has_suspects
-        careful = self._limits.window if self._crashes_count and crashes_unseen else 0
+        careful = min(self._limits.window, CAREFUL_RECORDS) if self._crashes_count and crashes_unseen else 0
         self._calls = calls or PartitionCalls()
         self._scheduler = KeyScheduler(self._limits, self._health, self._calls, careful)
         self._moves = RecordMoves(
@@ -166,7 +166,7 @@ class RetryEngine:
     @property
     def _is_full(self) -> bool:
         waiting = self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
-        return waiting or self._progress.is_full
+        return waiting or (self._limits.exact_commits and self._progress.is_full)
 
     def position(self) -> tuple[int, str]:
         """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it and what
@@ -406,6 +406,12 @@ class RetryEngine:
         self._first.move_all()
         self._moves.redriven(key, wanted)
 
+    def prepare_last_commit(self) -> None:
+        """Move the unfinished records to the retry log if a commit could not list the finished ones between them."""
+        if self._progress.is_full and not self._limits.exact_commits:
+            self._first.move_all()
+            self._moves.store_all()
+
     def close(self) -> None:
         """Release memory; the engine is not used afterwards."""
         self._records.clear()
@@ -437,6 +443,13 @@ class RetryEngine:
     def is_finished(self, offset: int) -> bool:
         """Return whether a record was fetched and is finished."""
         return self._progress.was_fetched(offset) and self._records.get(offset) is None and offset not in self._first
+
+    def hot_key(self) -> tuple[bytes, int] | None:
+        """Return the key that has most of the unfinished records, with their number, if that leaves slots unused."""
+        queue = max(self._records.queues(), key=lambda queue: len(queue.items), default=None)
+        if queue is None or queue.key is None or not self._calls.has_slot(self._limits.concurrency):
+            return None
+        return (queue.key, len(queue.items)) if len(queue.items) > max(1, self.waiting // 2) else None
 
     def place_of(self, offset: int) -> RecordLocation | None:
         """Return where the copy of a record in the retry log is now."""

@@ -2,14 +2,24 @@
 
 from collections.abc import Sequence
 
+from ottla.durations import Duration, DurationError
 from ottla.records.record import Header
+from ottla.retries.core.policy import delay_ms
 
 EXPIRES_AT = "ottla-expires-at"
 """Milliseconds since the epoch, as decimal text."""
 DIGITS_MAX = 19
 
 
-def is_expired(headers: Sequence[Header], now_ms: int) -> bool:
-    """Return whether a record's time has passed. A record with an invalid header never expires."""
+def expiry_header(start_ms: int, ttl: Duration, what: str) -> Header:
+    """Return the header of a record that lives for `ttl`. what: the name of the parameter. Raises DurationError."""
+    ttl_ms = delay_ms(ttl, what)
+    if not ttl_ms:
+        raise DurationError(f"{what}={ttl!r} is invalid: use at least 1 ms, or None for a record that never expires")
+    return EXPIRES_AT, b"%d" % (start_ms + ttl_ms)
+
+
+def expires_at_ms(headers: Sequence[Header]) -> int | None:
+    """Return when a record expires. None means never, also for an invalid header."""
     text = next((value for name, value in reversed(headers) if name == EXPIRES_AT), None)
-    return text is not None and text.isdigit() and len(text) <= DIGITS_MAX and int(text) <= now_ms
+    return int(text) if text and text.isdigit() and len(text) <= DIGITS_MAX else None

@@ -11,6 +11,9 @@ import binascii
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
+RANGES_BYTES = 2900
+"""With this many bytes of ranges, the text stays below the default of `offset.metadata.max.bytes`, 4,096."""
+
 
 class OffsetRange(NamedTuple):
     """A range of offsets; `end` is exclusive."""
@@ -73,10 +76,15 @@ class FinishedOffsets:
 
 
 def encode(committed: int, spans: Iterable[OffsetRange], summary: str = "") -> str:
-    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata."""
+    """Encode sorted ranges beyond the committed offset, and the text of a `RetrySummary`, as metadata.
+
+    Ranges that do not fit are left out: their records run again after a crash.
+    """
     numbers = bytearray()
     at = committed
     for span in spans:
+        if len(numbers) > RANGES_BYTES:
+            break
         _put(numbers, span.start - at)
         _put(numbers, span.end - span.start)
         at = span.end

@@ -11,6 +11,8 @@ from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, KeyQueue, PendingRe
 from ottla.retries.core.process_calls import PartitionCalls
 
 NEVER_MS = 1 << 62
+WAITING_MAX = 100_000
+"""The maximum number of unfinished records, each of half a kilobyte; beyond it, the partition stops fetching."""
 
 
 class HandlerLimits(NamedTuple):
@@ -18,11 +20,13 @@ class HandlerLimits(NamedTuple):
 
     concurrency: how many handlers run at a time. window: how many unfinished records may be in memory. together: one
     call of the handler gets many records. Several may have the same key, unless the key is in the retry log.
+    exact_commits: stop fetching before a commit could not list all finished records; this needs a small window.
     """
 
     concurrency: int = 16
-    window: int = 2000
+    window: int = WAITING_MAX
     together: bool = False
+    exact_commits: bool = False
 
 
 class KeyScheduler:

@@ -74,6 +74,13 @@ class RecordMoves:
                 self._writes.store_for_retry(each)
         self.schedule(queue)
 
+    def store_all(self) -> None:
+        """Move the records of all keys to the retry log."""
+        for queue in self._records.queues():
+            if queue.items and queue.follows is None:
+                queue.in_retry_log = True
+                self.settle(queue)
+
     def schedule(self, queue: KeyQueue) -> None:
         """Schedule the first record of a key, or send all its records to the dead letters if the key is closed."""
         if not queue.items:

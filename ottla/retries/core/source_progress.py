@@ -6,7 +6,7 @@ from ottla.retries.core.finished_offsets import FinishedOffsets, decode, encode
 from ottla.retries.core.retry_summary import RetrySummary
 
 SPANS_MAX = 300
-"""The maximum number of ranges of finished records beyond the committed offset; they fit into a commit's metadata."""
+"""So many ranges of finished records beyond the committed offset fit into a commit's metadata, with room to spare."""
 
 
 class SourceProgress:
@@ -25,7 +25,7 @@ class SourceProgress:
         """Note that the next record was fetched. Returns False if it was finished before the last commit."""
         if offset > self._next:
             # Offsets are missing after compaction, and where the log has control records.
-            self._finished.fill(self._next, offset)
+            (self._finished.fill if self._next < self._known_to else self._finished.add)(self._next, offset)
         self._next = offset + 1
         if offset < self._known_to and offset in self._finished:
             return False
@@ -56,7 +56,7 @@ class SourceProgress:
 
     @property
     def is_full(self) -> bool:
-        """Whether a commit could not list more finished records."""
+        """Whether a commit may soon be unable to list all finished records."""
         return self._finished.count >= SPANS_MAX
 
     def position(self, summary: RetrySummary) -> tuple[int, str]:

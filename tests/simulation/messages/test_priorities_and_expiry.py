@@ -1,0 +1,52 @@
+"""Consume skips expired records, and prefers topics with a higher priority."""
+
+import asyncio
+from collections import Counter
+from typing import Any
+
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.consume import GrpcConsume
+from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.lab.loop import simulate
+from ottla.v1 import log_pb2
+from ottla.v1 import messaging_pb2 as pb
+from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC
+from tests.simulation.messages.clients import Journal, Line, subscribe
+from tests.simulation.messages.test_messages import small_cluster
+
+
+def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
+    async def run() -> None:
+        cluster = await small_cluster(1)
+        broker = cluster.brokers()[0]
+        await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
+        publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+        for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
+            records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
+            publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
+            first = await publisher.one(ANYBODY, publish, 5.0)
+            await asyncio.sleep(0.5)
+            assert await publisher.one(ANYBODY, publish, 5.0) == first
+        line: Any = Line(cluster.stream("client"), Journal())
+        request, received = subscribe(1), list[str]()
+        request.subscribe.topics.append("urgent")
+        request.subscribe.priorities["urgent"] = 1
+        line.say(request)
+        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+            serving = tasks.create_task(
+                GrpcConsume(broker.deliveries, broker.admin, broker.authorizer).serve(ANYBODY, line)
+            )
+            while len(received) < 100:
+                for delivered in (await line.hear()).records:
+                    received.append(delivered.record.key_text.rpartition(" ")[0])
+                    # Both partitions are read meanwhile.
+                    await asyncio.sleep(1 if len(received) == 1 else 0)
+                    line.say(pb.ConsumeRequest(ack=[delivered.ack_id]))
+            serving.cancel()
+        assert Counter(received) == {"new urgent": 50, f"new {TOPIC}": 50}
+        assert 35 <= received[:50].count("new urgent") < 50
+        await cluster.stop()
+
+    simulate(run())
