@@ -18,6 +18,7 @@ compares it with the file. [gRPC and HTTP API](grpc.md) explains how to use the 
 
 BEGIN = re.compile(r"(service|message|enum) (\w+) \{")
 CALL = re.compile(r"rpc (\w+)\((.+)\) returns \((.+)\);")
+MAP = re.compile(r"map<(\w+), (\w+)> (\w+) = \d+;")
 FIELD = re.compile(r"((?:repeated |optional )?[\w.]+) (\w+) = \d+(?: \[.+\])?;")
 VALUE = re.compile(r"(\w+) = \d+;")
 
@@ -53,6 +54,8 @@ def things(text: str) -> Iterator[Thing]:
 def _row(line: str) -> Sequence[str]:
     if call := CALL.fullmatch(line):
         return f"`{call[1]}`", f"{_link(call[2])} → {_link(call[3])}"
+    if entries := MAP.fullmatch(line):
+        return f"`{entries[3]}`", f"map from {entries[1]} to {entries[2]}"
     if field := FIELD.fullmatch(line):
         return f"`{field[2]}`", _link(field[1])
     value = VALUE.fullmatch(line)
