@@ -36,10 +36,10 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
         listed = json.loads(await run(f"retries list {group} --json"))
         groups = json.loads(await run("groups list --json"))
         counts = [each["retries"] for each in groups if each["group"] == group]
-        return [each["state"] for each in listed] == ["outage"] and counts == [2]
+        return "outage" in [each["state"] for each in listed] and counts == [11]
 
     async def work() -> None:
-        ottla_cluster.send(topic, [("ann", "one"), ("ann", "two")])
+        ottla_cluster.send(topic, [("ann", "one"), ("ann", "two"), *((key, "other") for key in "abcdefghi")])
         async with app:
             await ottla_cluster.until(waits, timeout=LIMIT_S)
             listed = await run(f"retries list {group}")
@@ -47,14 +47,15 @@ def test_an_outage_is_shown_and_ended(ottla_cluster: Cluster) -> None:
             assert f"ottla retries give-up {group}" in listed
             assert "later records of its key: 1" in await run(f"retries show {group} 0")
             described = await run(f"groups describe {group}")
-            assert "2 records are waiting for a retry" in described
+            assert "11 records are waiting for a retry" in described
             assert "outage" in described
             before = len(calls)
             await run(f"retries retry-now {group} 0")
             await ottla_cluster.until(lambda: len(calls) > before, timeout=LIMIT_S)
-            await run(f"retries give-up {group} --yes")
+            assert json.loads(await run(f"retries give-up {group} 0 --json")) == {"given_up": 1, "requested": 0}
             (letter,) = await asyncio.to_thread(ottla_cluster.read, f"{group}.dead-letters", 1, timeout=LIMIT_S)
             assert letter.value == b"one"
+        assert json.loads(await run(f"retries give-up {group} 2 --json")) == {"given_up": 0, "requested": 1}
 
     asyncio.run(work())
 
