@@ -3,10 +3,11 @@
 from collections.abc import Iterable
 
 from ottla.records.record import Header
+from ottla.retries.core.expiry import EXPIRES_AT
 
 ESCAPE = "ottla-escaped-"
-RESERVED = (ESCAPE, "ottla-retry-", "ottla-dead-letters-", "kafka_dlt-")
-"""In a copy, only Ottla may begin the name of a header with one of these."""
+RESERVED = (ESCAPE, "ottla-retry-", "ottla-dead-letters-", "kafka_dlt-", EXPIRES_AT)
+"""In a copy, only Ottla may begin the name of a header with one of these. A copy itself never expires."""
 
 
 def escape(headers: Iterable[Header]) -> list[Header]:

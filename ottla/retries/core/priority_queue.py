@@ -7,7 +7,7 @@ from typing import Generic, TypeVar
 T = TypeVar("T", bound=Hashable)
 
 OLDEST_EVERY = 10
-"""One in this many turns goes to the item that has waited longest, whatever its priority."""
+"""While several priorities wait, one in this many turns goes to the item that has waited longest."""
 
 
 class PriorityQueue(Generic[T]):
@@ -17,7 +17,7 @@ class PriorityQueue(Generic[T]):
         self._by_priority: dict[int, dict[T, int]] = {}
         """The arrival number of each item. No inner dictionary is empty."""
         self._arrivals = count()
-        self._turns = count(1)
+        self._contested_turns = 0
 
     def __bool__(self) -> bool:
         return bool(self._by_priority)
@@ -35,7 +35,8 @@ class PriorityQueue(Generic[T]):
     def pop(self) -> T:
         """Remove and return the item whose turn it is. The queue must not be empty."""
         levels = self._by_priority
-        if next(self._turns) % OLDEST_EVERY:
+        self._contested_turns = self._contested_turns + 1 if len(levels) > 1 else 0
+        if len(levels) == 1 or self._contested_turns % OLDEST_EVERY:
             priority = max(levels)
         else:
             priority = min(levels, key=lambda level: next(iter(levels[level].values())))

@@ -7,6 +7,7 @@ from typing import NamedTuple
 from ottla.durations import Duration
 from ottla.records.record import Header
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin
+from ottla.retries.core.expiry import EXPIRES_AT
 from ottla.retries.core.policy import ExceptionTypes, Exponential, as_backoff, attempt_count, exception_types
 
 ORIGINAL_TIMESTAMP = "retry_topic-original-timestamp"
@@ -91,6 +92,9 @@ class RetryTopicStep(NamedTuple):
         # In the main topic, such headers are those of another record that was forwarded there.
         first_names = {name for name, _ in first} if self.number == 0 else set()
         names = {name for name, _ in last} | first_names
+        if self.is_last(reason):
+            # A dead letter never expires.
+            names.add(EXPIRES_AT)
         kept = [each for each in headers if each[0] not in names]
         known = {name for name, _ in kept}
         return [*kept, *(each for each in first if each[0] not in known), *last]

@@ -6,9 +6,10 @@ from typing import Any
 
 import pytest
 
-from ottla import App, AppError, Message, Router
+from ottla import App, AppError, Message, RetryTopics, Router
 from ottla.durations import DurationError
 from ottla.lab.loop import simulate
+from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster
@@ -144,3 +145,29 @@ def test_a_time_to_live_of_zero_is_refused() -> None:
     app = App("web")
     with TestApp(app) as test, pytest.raises(DurationError, match="ttl"):
         test.run(app.send("orders", "", ttl=0))
+
+
+@pytest.mark.parametrize(("retry", "topic"), [(None, "billing.dead-letters"), (RetryTopics(), "orders-dlt")])
+def test_a_handler_of_dead_letters_gets_those_that_have_expired(retry: RetryTopics | None, topic: str) -> None:
+    app, audit, handled = App("billing"), App("audit"), list[str]()
+    app.listen("orders", retry=retry, dead_letter_expired=True)(lambda: None)
+
+    @audit.listen(topic)
+    async def note(value: str) -> None:
+        handled.append(value)
+
+    with TestApp(audit) as test:
+        test.run(audit.send("orders", "old", ttl="1m"))
+        test.advance("2m")
+        with TestApp(app):
+            test.settle()
+    assert handled == ["old"]
+
+
+def test_an_item_with_a_higher_priority_always_gets_the_next_turn() -> None:
+    queue = PriorityQueue[int]()
+    for number in range(100):
+        queue.add(number, 0)
+    for number in range(30):
+        queue.add(-1, 1)
+        assert (queue.pop(), queue.pop(), queue.pop())[:2] == (-1, 2 * number)
