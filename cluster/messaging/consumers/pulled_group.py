@@ -2,7 +2,7 @@
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from heapq import heappop, heappush
 
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
@@ -37,7 +37,6 @@ class PulledGroup:
 
     def __init__(self, consumer: HostedConsumer, topics: Sequence[str]) -> None:
         self.topics = topics
-        self.priorities = consumer.records.priorities
         self._consumer = consumer
         self._turn = asyncio.Lock()
         self._deadlines: list[tuple[float, str]] = []
@@ -50,6 +49,11 @@ class PulledGroup:
         self._more = asyncio.Event()
         self.closed = asyncio.Event()
         self._used_s = asyncio.get_running_loop().time()
+
+    @property
+    def priorities(self) -> Mapping[str, int]:
+        """Return the priorities of the group's topics."""
+        return self._consumer.records.priorities
 
     @property
     def is_over(self) -> bool:

@@ -7,7 +7,7 @@ from typing import Any
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
 
-from tests.fuzz.grpc_listener.values import EXTREMES, RATES, RIGHT, SETTINGS
+from tests.fuzz.grpc_listener.values import EXTREMES, RATES, RIGHT, SETTINGS, STEADY
 from tests.fuzz.targets import mutated
 
 ENTRIES = (0, 1, 1, 1, 1, 2, 3)
@@ -66,6 +66,8 @@ class Requests:
         for _ in range(self._rng.choice((0, 0, 1, 2))):
             if _map_value(field).type == FieldDescriptor.TYPE_DOUBLE:
                 held[self._rng.choice(RATES)] = 1e9
+            elif field.name == "priorities":
+                held[self._rng.choice(list(STEADY))] = self._rng.choice(EXTREMES[FieldDescriptor.TYPE_INT32])
             else:
                 key, value = self._rng.choice(SETTINGS)
                 held[key] = value

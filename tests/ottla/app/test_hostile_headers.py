@@ -2,7 +2,7 @@
 
 import struct
 
-from hypothesis import example, given
+from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from ottla import App, DeadLetter, Message, Retry, RetryTopics
@@ -12,6 +12,7 @@ from ottla.retries.core.header_escapes import ESCAPE
 from ottla.retries.core.retry_log_records import PREFIX, RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_topics import DUE
 from ottla.testing import TestApp
+from tests.seeds import scaled
 
 PAYMENT = dead.dead_letter_headers(
     (), dead.RecordOrigin("payments", 0, 0, 0, "shop"), dead.FailureReason("a", "b", "c")
@@ -24,6 +25,7 @@ HEADERS = st.lists(
 )
 
 
+@settings(max_examples=scaled(50))
 @given(HEADERS)
 @example([(f"{PREFIX}kind", b"resolved"), (f"{PREFIX}offset", b"0")])
 @example([(f"{PREFIX}kind", b"claim"), (f"{PREFIX}how", b"somebody")])
