@@ -76,7 +76,7 @@ def _classic_member(cluster: LocalCluster) -> None:
 
 async def _handled(cluster: LocalCluster) -> None:
     """Leave records in the retry log, dead letters, and finished records beyond the committed offset."""
-    app = ottla.App("shop", bootstrap=cluster.bootstrap)
+    app = ottla.App("shop", bootstrap=cluster.bootstrap, drain_timeout="1s")
     calls: set[int] = set()
 
     @app.listen("orders", concurrency=100)
