@@ -7,7 +7,6 @@ INSTALL := $(BIN)/pip install --quiet --disable-pip-version-check --constraint c
 FILE ?=
 ONLY ?=
 COUNT ?= 1000000
-SEED ?= 1
 SECONDS ?= 600
 SEED ?=
 SEEDS ?= 50
@@ -50,7 +49,7 @@ test: setup      ## the fast tests: 5 minutes on two cores; .ci/run and .ci/nigh
 
 fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
 	@$(INSTALL) --group fuzz
-	@$(BIN)/python -m tests.fuzz.run --count $(COUNT) --seed $(SEED) $(if $(ONLY),--only "$(ONLY)")
+	@$(BIN)/python -m tests.fuzz.run --count $(COUNT) $(if $(SEED),--seed $(SEED)) $(if $(ONLY),--only "$(ONLY)")
 
 mutants: setup   ## reintroduce known bugs and check that tests fail; ONLY=... for some of them
 	@$(BIN)/python -m tests.mutants.run --jobs $(JOBS) $(if $(ONLY),--only "$(ONLY)")
