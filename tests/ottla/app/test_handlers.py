@@ -93,7 +93,7 @@ def test_handlers_decide_the_outcome_of_a_record() -> None:
         test.settle()
         why = reasons(test)
     assert seen == [0, 1, 2, 2, 3]
-    assert "'price'" in why
+    assert why[1] == "'price'"
     assert "no such customer" in why
     assert sum("the value is not a valid Order" in each for each in why) == 2
 

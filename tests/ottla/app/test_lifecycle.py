@@ -376,9 +376,9 @@ def test_health_follows_the_app(monkeypatch: pytest.MonkeyPatch) -> None:
         assert app.health()[:2] == (True, False)
         serving = await app.serve(cluster)
         await serving.workers[0].partitions.ready.wait()
-        assert app.health()[:3] == (True, True, "")
+        assert app.health() == (True, True, "", None)
         monkeypatch.setattr(MemoryMember, "is_connected", False)
-        assert app.health()[:3] == (True, False, "group billing does not respond")
+        assert app.health() == (True, False, "group billing does not respond", None)
         await app.stop()
 
     asyncio.run(work())
@@ -421,10 +421,10 @@ def test_an_app_is_not_live_from_its_error_until_its_next_start(monkeypatch: pyt
     async def program() -> None:
         with pytest.raises(RuntimeError, match="a bug"):
             await serve()
-        assert app.health()[:3] == (False, False, "it has stopped because of an error")
+        assert app.health() == (False, False, "it has stopped because of an error", None)
         await app.serve(MemoryCluster())
         await app.stop()
-        assert app.health()[:3] == (True, False, "it is not running")
+        assert app.health() == (True, False, "it is not running", None)
 
     simulate(program())
     assert live_in_cleanup == [False, True]

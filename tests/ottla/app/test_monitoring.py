@@ -172,4 +172,4 @@ def test_the_sum_of_all_processes_does_not_decrease_when_one_ends(monkeypatch: p
     monkeypatch.setattr(WorkerProcess, "start", start)
     report = asyncio.run(work())
     assert report.handlers == [HandlerCounts("billing", "charge", processed=14)]
-    assert report.health[:3] == (True, False, "2 of 2 processes are not running")
+    assert report.health == (True, False, "2 of 2 processes are not running", None)

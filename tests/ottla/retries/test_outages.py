@@ -90,8 +90,8 @@ def test_a_bad_record_waits_for_a_good_one() -> None:
 
 
 def test_a_deployment_that_cannot_decode_records_loses_none() -> None:
-    process = Process(Retry(), [keys(30, 30)], lambda *_: Failure(undecodable=True))
-    process.run(HOUR_MS)
+    process = Process(Retry(), [keys(264, 264)], lambda *_: Failure(undecodable=True))
+    process.run(23 * HOUR_MS)
     assert not process.dead_letters
 
 
