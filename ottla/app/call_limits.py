@@ -7,11 +7,11 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from ottla.app.handlers.errors import check_option
+from ottla.durations import milliseconds
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.ports import DueClock
 
 _RATE = re.compile(r"([1-9]\d{0,8})/([smh])", re.ASCII)
-_UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000}
 CATCH_UP_MS = 10
 """Calls that are closer together than this may begin in groups, because timers are not more precise."""
 
@@ -37,7 +37,8 @@ class CallLimits(NamedTuple):
         check_option("listen(rate_limit)", rate_limit, solution, is_valid=rate_limit is None or rate is not None)
         check_concurrency("listen(max_concurrency)", max_concurrency)
         check_option("listen(priority)", priority, "a whole number; higher goes first", is_valid=type(priority) is int)
-        return cls(_UNITS_MS[rate[2]] / int(rate[1]) if rate else 0, max_concurrency, priority)
+        interval_ms = milliseconds(f"1{rate[2]}", "listen(rate_limit)") / int(rate[1]) if rate else 0
+        return cls(interval_ms, max_concurrency, priority)
 
 
 class Slots:

@@ -41,7 +41,7 @@ class HandlerHealth:
     def succeeded(self, began_ms: int) -> None:
         """Note that a call has returned that began at this time. This ends an outage."""
         self.successes += 1
-        if began_ms > self._success_ms:  # `max` takes three times as long, for each record
+        if began_ms > self._success_ms:  # This runs for each record, and `max` is slower.
             self._success_ms = began_ms
         if self._failing:
             self._failing.clear()

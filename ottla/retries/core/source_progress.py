@@ -25,7 +25,10 @@ class SourceProgress:
         """Note that the next record was fetched. Returns False if it was finished before the last commit."""
         if offset > self._next:
             # Offsets are missing after compaction, and where the log has control records.
-            (self._finished.fill if self._next < self._known_to else self._finished.add)(self._next, offset)
+            if self._next < self._known_to:
+                self._finished.fill(self._next, offset)
+            else:
+                self._finished.add(self._next, offset)
         self._next = offset + 1
         if offset < self._known_to and offset in self._finished:
             return False
