@@ -9,7 +9,9 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, Protocol, Self, TypeVar
 
 from ottla.app.call_limits import check_concurrency
+from ottla.app.handlers import call_scopes
 from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.app.handlers.options import check_app, check_type
 from ottla.app.interrupted_program import InterruptedProgram
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
@@ -295,6 +297,8 @@ class App(Router):
             self._serving = None
             if self._blocked_loop is not None:
                 self._blocked_loop.stop()
+            if call_scopes.on_stop is not None:
+                await run_in_handler_thread(call_scopes.on_stop)
 
     def _note_end(self, error: BaseException) -> None:
         self._has_failed = not isinstance(error, asyncio.CancelledError)

@@ -29,11 +29,13 @@ class Database:
     metadata = tables.metadata
     """The tables, for migrations: in Alembic's env.py, target_metadata = [Base.metadata, Database.metadata]."""
 
-    def __init__(self, where: str | URL | Engine | AsyncEngine) -> None:
-        """where: an SQLAlchemy URL, or your own engine. The connection is opened on first use. Raises DatabaseError."""
+    def __init__(self, where: str | URL | Engine | AsyncEngine, *, create_tables: bool = True) -> None:
+        """where: an SQLAlchemy URL, or your own engine. The connection is opened on first use. create_tables: whether
+        missing tables are created then; False leaves them to migrations. Raises DatabaseError.
+        """
         self._made = isinstance(where, str | URL)
         self._engine = _engine(where) if isinstance(where, str | URL) else where
-        self._has_tables = False
+        self._has_tables = not create_tables
         # Handlers may fill asyncio's default threads for minutes.
         self._threads = ThreadPoolExecutor(THREADS_MAX, "ottla-database")
         _check(self._engine.url)
@@ -53,10 +55,14 @@ class Database:
         await self._run(_create_tables)
         self._has_tables = True
 
-    async def run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """Run a function in its own transaction. Raises the errors of the function, and SQLAlchemyError or OSError."""
+    async def prepare(self) -> None:
+        """Create the missing tables, unless that has been done or is left to migrations."""
         if not self._has_tables:
             await self.create_tables()
+
+    async def run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:
+        """Run a function in its own transaction. Raises the errors of the function, and SQLAlchemyError or OSError."""
+        await self.prepare()
         return await self._run(work, *args, **kwargs)
 
     async def _run(self, work: Callable[Concatenate[Connection, P], T], *args: P.args, **kwargs: P.kwargs) -> T:

@@ -32,8 +32,6 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("ottla")
 
-NAME_MAX = 200
-
 
 class Outbox:
     """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
@@ -52,8 +50,7 @@ class Outbox:
         `ottla.Producer`. name: services that share a database need different ones, because each name has one sender.
         Raises DatabaseError.
         """
-        if not isinstance(name, str) or not 0 < len(name) <= NAME_MAX:
-            raise DatabaseError(f"Outbox(name={name!r}) is invalid: use 1 to {NAME_MAX} characters, such as 'billing'")
+        check_name(name)
         self._name = name
         self._database = database
         self._bootstrap = bootstrap
@@ -78,23 +75,8 @@ class Outbox:
         `await connection.run_sync(outbox.add, topic, value)`. Raises PayloadError, DatabaseError, DurationError,
         and TypeError for a header whose value is not bytes or None.
         """
-        if not topic:
-            raise DatabaseError(f"the topic {topic!r} has no name: write outbox.add(session, 'orders', value)")
-        checked_headers_size(headers)
-        if tracing.is_active:
-            headers = tracing.headers(topic, headers)
-        deliver_at_ms = _deliver_at_ms(deliver_at, delay)
-        if ttl is not None:
-            headers = [*headers, expiry_header(max(time.time_ns() // 1_000_000, deliver_at_ms or 0), ttl, "add(ttl)")]
-        row = {
-            "name": self._name,
-            "topic": topic,
-            "key": encode(key),
-            "value": encode(value),
-            "headers": msgspec.json.encode([*headers, (OUTBOX_ID, uuid4().hex.encode())]).decode(),
-            "added_at": datetime.now(UTC),
-            "deliver_at_ms": deliver_at_ms,
-        }
+        columns = record_columns(topic, value, key, headers, delay, deliver_at, ttl)
+        row = {"name": self._name, "added_at": datetime.now(UTC), **columns}
         if isinstance(session, AsyncConnection):
             raise DatabaseError("with an AsyncConnection, write `await connection.run_sync(outbox.add, topic, value)`")
         if isinstance(session, Connection):
@@ -116,7 +98,7 @@ class Outbox:
         """
         try:
             # Handlers that start in the block need the tables.
-            await self._database.create_tables()
+            await self._database.prepare()
         except Exception as error:  # noqa: BLE001 - a driver may raise anything in an outage, and `run` tries again
             log.warning("the tables in %s cannot be created yet: %r", self._database, error)
         task = asyncio.get_running_loop().create_task(self.run())
@@ -137,6 +119,41 @@ class Outbox:
         from ottla.database.relay import Relay
 
         return Relay(self._database, self._bootstrap, self._name)
+
+
+def check_name(name: object) -> None:
+    """Raise DatabaseError unless an outbox may have this name."""
+    if not isinstance(name, str) or not 0 < len(name) <= tables.OUTBOX_NAME_MAX:
+        raise DatabaseError(
+            f"Outbox(name={name!r}) is invalid: use 1 to {tables.OUTBOX_NAME_MAX} characters, such as 'billing'"
+        )
+
+
+def record_columns(
+    topic: str,
+    value: Any,
+    key: bytes | str | None,
+    headers: Sequence[Header],
+    delay: Duration | None,
+    deliver_at: datetime | None,
+    ttl: Duration | None,
+) -> dict[str, Any]:
+    """Return the columns of an outbox row that hold the record. Parameters and errors are those of `Outbox.add`."""
+    if not isinstance(topic, str) or not topic:
+        raise DatabaseError(f"the topic {topic!r} has no name: pass one such as 'orders' to outbox.add")
+    checked_headers_size(headers)
+    if tracing.is_active:
+        headers = tracing.headers(topic, headers)
+    deliver_at_ms = _deliver_at_ms(deliver_at, delay)
+    if ttl is not None:
+        headers = [*headers, expiry_header(max(time.time_ns() // 1_000_000, deliver_at_ms or 0), ttl, "add(ttl)")]
+    return {
+        "topic": topic,
+        "key": encode(key),
+        "value": encode(value),
+        "headers": msgspec.json.encode([*headers, (OUTBOX_ID, uuid4().hex.encode())]).decode(),
+        "deliver_at_ms": deliver_at_ms,
+    }
 
 
 def _deliver_at_ms(deliver_at: datetime | None, delay: Duration | None) -> int | None:

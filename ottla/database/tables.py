@@ -18,6 +18,8 @@ from sqlalchemy.dialects import postgresql, sqlite
 
 metadata = MetaData()
 
+OUTBOX_NAME_MAX = 200
+
 Number = BigInteger().with_variant(Integer, "sqlite")
 """SQLite generates ids only in columns of this type."""
 
@@ -35,7 +37,7 @@ outbox = Table(
     "ottla_outbox",
     metadata,
     Column("id", Number, primary_key=True, autoincrement=True),
-    Column("name", String(200), nullable=False, server_default="default"),
+    Column("name", String(OUTBOX_NAME_MAX), nullable=False, server_default="default"),
     Column("topic", String(255), nullable=False),
     Column("key", LargeBinary),
     Column("value", LargeBinary),

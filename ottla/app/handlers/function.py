@@ -4,9 +4,11 @@ import asyncio
 import inspect
 import logging
 from collections.abc import Awaitable, Callable, Collection, Mapping
+from contextlib import AbstractAsyncContextManager
 from types import AsyncGeneratorType, GeneratorType
 from typing import Any
 
+from ottla.app.handlers import call_scopes
 from ottla.app.handlers.dependencies import Dependencies
 from ottla.app.handlers.errors import AppError, Drop
 from ottla.app.handlers.handler_threads import run_in_handler_thread
@@ -50,6 +52,8 @@ class Function:
         dropped: gets the Drop before the dependencies end.
         """
         work = self._call(given, provided, dropped) if self._dependencies.names else self._result(given, dropped)
+        if call_scopes.in_task is not None and (self._is_async or self._dependencies.names):
+            work = _within(call_scopes.in_task(), work)
         if self._timeout_s is None:
             return work
         return limited(self.name, work, self._timeout_s, in_thread=not self._is_async)
@@ -77,6 +81,11 @@ class Function:
             f"{self.name} is a generator, so a call does not run its code: remove `yield`, and return a value or call "
             "app.send"
         )
+
+
+async def _within(scope: AbstractAsyncContextManager[object], work: Awaitable[Any]) -> Any:
+    async with scope:
+        return await work
 
 
 class HandlerTimeoutError(OttlaError, TimeoutError):

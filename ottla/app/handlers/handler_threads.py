@@ -14,6 +14,7 @@ from weakref import WeakKeyDictionary
 
 import msgspec
 
+from ottla.app.handlers import call_scopes
 from ottla.clock import IS_SIMULATED
 
 THREADS_MAX = 1000
@@ -144,6 +145,9 @@ async def run_in_handler_thread(function: Callable[..., Any], /, *args: Any, **k
 def _result(call: _Call) -> tuple[Any, BaseException | None]:
     """Return the result or the exception. A future cannot hold every exception: StopIteration would never arrive."""
     try:
-        return call.function(*call.args, **call.kwargs), None
+        if call_scopes.in_thread is None:
+            return call.function(*call.args, **call.kwargs), None
+        with call_scopes.in_thread():
+            return call.function(*call.args, **call.kwargs), None
     except BaseException as error:  # noqa: BLE001 - the caller raises it
         return None, error

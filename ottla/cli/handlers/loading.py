@@ -1,6 +1,8 @@
 """Loads the app that the command line names."""
 
 import importlib
+import os
+from importlib.util import find_spec
 from pathlib import Path
 from types import ModuleType
 
@@ -23,6 +25,7 @@ def load(target: str) -> App:
     name = ".".join(Path(named).with_suffix("").parts) if named.endswith(".py") else named
     if not all(part.isidentifier() for part in name.split(".")) or bool(colon) != bool(attribute):
         raise NoAppError(f"{target!r} is invalid; write orders:app for the variable app in orders.py")
+    _set_up_django()
     try:
         module = importlib.import_module(name)
     except ModuleNotFoundError as error:
@@ -31,6 +34,12 @@ def load(target: str) -> App:
             raise
         raise NoAppError(f"there is no module {error.name} in {Path.cwd()}") from None
     return _named(module, attribute) if attribute else _only_app(module)
+
+
+def _set_up_django() -> None:
+    """Load the apps of a Django project, so that the module of the handlers can import models."""
+    if "DJANGO_SETTINGS_MODULE" in os.environ and find_spec("django") is not None:
+        importlib.import_module("django").setup()
 
 
 def _named(module: ModuleType, attribute: str) -> App:

@@ -9,7 +9,8 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-PAGES = [ROOT / "docs/handlers.md", *sorted(ROOT.glob("docs/handlers/*.md"))]
+PAGES = [ROOT / "docs/handlers.md", *sorted(page for page in ROOT.glob("docs/handlers/*.md") if page.stem != "django")]
+"""The blocks of django.md are the files of a project, which tests/ottla/django runs."""
 TEST = re.compile(r"^def test_", re.MULTILINE)
 
 

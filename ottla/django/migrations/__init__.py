@@ -1,0 +1,1 @@
+"""Migrations of the tables of inbox and outbox, written by `makemigrations`."""

@@ -1,0 +1,103 @@
+"""The outbox in a transaction of Django. Its rows are sent by the relay of `ottla.database`."""
+
+import asyncio
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from datetime import datetime
+from typing import Any
+
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.db.models.functions import Now
+from sqlalchemy import URL, Engine, create_engine
+
+from ottla import database
+from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.database.errors import DatabaseError
+from ottla.database.outbox import check_name, record_columns
+from ottla.django.transactions import rows_in_transaction
+from ottla.durations import Duration
+from ottla.records.record import Header
+
+
+class Outbox:
+    """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
+
+    with transaction.atomic():
+        order.save()
+        outbox.add("orders", {"article": "apple"}, key="anna")
+
+    `ottla.App("shop", lifespan=outbox.running)` sends them, in this process or another one.
+    """
+
+    def __init__(
+        self, bootstrap: BootstrapOrConfig = None, *, name: str = "default", using: str = DEFAULT_DB_ALIAS
+    ) -> None:
+        """bootstrap, name: as for `ottla.database.Outbox`. using: the alias of the database in DATABASES. Raises
+        DatabaseError.
+        """
+        check_name(name)
+        self._bootstrap = bootstrap
+        self._name = name
+        self._using = using
+
+    def add(
+        self,
+        topic: str,
+        value: Any,
+        *,
+        key: bytes | str | None = None,
+        headers: Sequence[Header] = (),
+        delay: Duration | None = None,
+        deliver_at: datetime | None = None,
+        ttl: Duration | None = None,
+    ) -> None:
+        """Add a record that is sent when the current transaction is committed.
+
+        Parameters and errors are those of `ottla.database.Outbox.add`. Raises DatabaseError outside of
+        `transaction.atomic`.
+        """
+        columns = record_columns(topic, value, key, headers, delay, deliver_at, ttl)
+        rows = rows_in_transaction("OutboxRecord", self._using, "outbox.add")
+        rows.create(name=self._name, added_at=Now(), **columns)
+
+    @asynccontextmanager
+    async def running(self) -> AsyncIterator[None]:
+        """Send committed records during a block. If several processes do so, one sends and the others stand by."""
+        async with self._sender() as sender, sender.running():
+            yield
+
+    async def drain(self) -> None:
+        """Send the committed records; returns when none are left."""
+        async with self._sender() as sender:
+            await sender.drain()
+
+    @asynccontextmanager
+    async def _sender(self) -> AsyncIterator[database.Outbox]:
+        # The settings are read only now, because Django's test runner replaces the name of the database.
+        engine = _engine(self._using)
+        try:
+            yield database.Outbox(database.Database(engine, create_tables=False), self._bootstrap, name=self._name)
+        finally:
+            await asyncio.to_thread(engine.dispose)
+
+
+def _engine(using: str) -> Engine:
+    """Return an engine for one of Django's databases. Raises DatabaseError if the relay cannot use it."""
+    connection: Any = connections[using]
+    name = str(connection.settings_dict["NAME"])
+    if connection.vendor == "sqlite":
+        if connection.is_in_memory_db():
+            raise DatabaseError(
+                f"the outbox needs its own connection, but DATABASES[{using!r}] is in memory: name a file, for tests "
+                "with 'TEST': {'NAME': 'test.sqlite3'}"
+            )
+        return create_engine(URL.create("sqlite", database=name))
+    if connection.vendor != "postgresql":
+        raise DatabaseError(f"DATABASES[{using!r}] is {connection.display_name}: the outbox needs PostgreSQL or SQLite")
+    parameters = connection.get_connection_params()
+    for adapter in ("context", "cursor_factory"):
+        parameters.pop(adapter, None)
+    if role := connection.settings_dict["OPTIONS"].get("assume_role"):
+        parameters["options"] = f"{parameters.get('options', '')} -c role={role}"
+    driver = connection.Database.__name__
+    return create_engine(URL.create(f"postgresql+{driver}", database=name), connect_args=parameters)

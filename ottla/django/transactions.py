@@ -1,0 +1,22 @@
+"""Access to Ottla's tables in the current transaction of Django."""
+
+from typing import Any
+
+from django.apps import apps
+from django.db import connections
+from django.db.models import QuerySet
+
+from ottla.database.errors import DatabaseError
+
+
+def rows_in_transaction(model: str, using: str, caller: str) -> QuerySet[Any]:
+    """Return the rows of one of Ottla's models. caller: the method, for messages. Raises DatabaseError outside of a
+    transaction, where a row would be committed separately from the effect that it belongs to.
+    """
+    if not apps.is_installed("ottla.django"):
+        raise DatabaseError(f"{caller} needs its table: add 'ottla.django' to INSTALLED_APPS, and run `migrate`")
+    if not connections[using].in_atomic_block:
+        raise DatabaseError(
+            f"{caller} is called outside of a transaction: call it in `with transaction.atomic(using={using!r}):`"
+        )
+    return QuerySet(apps.get_model("ottla", model), using=using)
