@@ -7,6 +7,7 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 
 from collections.abc import Callable, Iterator, Sequence
 
+from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
 from ottla.storage.append_times import AppendTimes
@@ -20,7 +21,7 @@ from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, begin, recover
 from ottla.storage.log_truncation import TruncationPlan
-from ottla.storage.producers.producer_state import ProducerEntry, ProducerStates
+from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry, ProducerStates
 from ottla.storage.segment import Segment
 from ottla.storage.validated_batches import ValidatedBatches
 
@@ -138,6 +139,10 @@ class PartitionLog:
     def active_producers(self) -> Iterator[tuple[int, ProducerEntry]]:
         """Return the known idempotent producers by their ids."""
         return iter(self._state.producers)
+
+    def duplicate_of(self, header: BatchHeader) -> BatchMetadata | None:
+        """Return where the log has a batch already, without appending it. Raises as `ProducerStates.check` does."""
+        return self._state.producers.check(header)
 
     def producers_before(self, offset: int) -> ProducerStates:
         """Return the producers that a copy of the log needs if it begins at `offset`."""

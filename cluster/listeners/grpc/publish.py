@@ -20,7 +20,7 @@ from ottla.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
-from ottla.retries.core.expiry import EXPIRES_AT
+from ottla.retries.core.expiry import expiry_at
 from ottla.retries.core.policy import DELAY_MAX_MS
 from ottla.storage.producers.request_ids import id_of
 from ottla.v1 import messaging_pb2 as pb
@@ -157,7 +157,7 @@ def _packed(
     """Encode one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
     stamp_ms = now_ms if due is None else due.wall_ms
     producer_id = id_of(f"{len(caller.principal)} {caller.principal} {request.request_id or uuid4().hex}")
-    expiry = [(EXPIRES_AT, b"%d" % (max(now_ms, stamp_ms) + request.ttl_ms))] if request.ttl_ms else []
+    expiry = [expiry_at(max(now_ms, stamp_ms) + request.ttl_ms)] if request.ttl_ms else []
     fixed = request.partition if request.HasField("partition") else None
     if fixed is not None and not 0 <= fixed < partitions:
         raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")

@@ -12,8 +12,11 @@ from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBat
 from ottla.cluster.messaging.delays.due_record_sender import DueRecordSender
 from ottla.cluster.messaging.delays.due_time import DueTime
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
+from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext
 from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.delays.reused_ids import ReusedId, ReusedIds
 from ottla.cluster.messaging.publishing.publish_service import (
+    ATTEMPT_S,
     OF_TIME_LEFT,
     CommittedBatches,
     Published,
@@ -27,8 +30,10 @@ from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 from ottla.storage.validated_batches import may_take_long, validate_batches
@@ -38,6 +43,8 @@ PARTITIONS = 12
 LARGEST_BYTES = 4 << 20
 """The largest batch. Copying it into another one blocks the event loop for five milliseconds per megabyte."""
 AGAIN_S = 1.0
+ID_CHECK_SHARE = 0.1
+"""The part of a request's time in which the topic's leader must say whether its id was used before."""
 
 
 STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
@@ -89,8 +96,9 @@ class DelayService:
         """leader: handles the partitions that this node leads."""
         self._leader = leader
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
-        earlier = EarlierAppends(partitions, admin, peers)
-        self._deliverer = DueRecordSender(leader, publish, earlier, admin, clock)
+        self._reused_ids = ReusedIds(partitions, admin, peers)
+        context = DeliveryContext(publish, EarlierAppends(partitions, admin, peers), self._reused_ids, admin, clock)
+        self._deliverer = DueRecordSender(leader, context)
         self._admin = admin
         self._settings = settings
         configs = {"max.message.bytes": str(MAX_MESSAGE_BYTES)}
@@ -134,8 +142,17 @@ class DelayService:
         found = self._admin.image.topics_by_name.get(topic)
         if found is None:
             return Published([], UnknownTopicError(f"there is no topic {topic!r} any more"))
-        sending = _DelayedSend(self, found.topic_id, DelayTarget(topic, partition), delayed)
-        return await retry_until_committed(sending, f"{DELAYS_TOPIC} for {topic}-{partition}", max_wait_s)
+        where, check_s = DelayTarget(topic, partition), ID_CHECK_SHARE * min(max_wait_s, ATTEMPT_S)
+        try:
+            reused = await self._reused_ids.find(where, [request.batch for request in delayed], check_s)
+        except OttlaError:
+            # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
+            reused = ReusedId()
+        sending = _DelayedSend(self, found.topic_id, where, delayed[: reused.index])
+        stored = await retry_until_committed(sending, f"{DELAYS_TOPIC} for {topic}-{partition}", max_wait_s - check_s)
+        if stored.error is None and reused.index is not None:
+            return Published(stored.offsets, InvalidRecordError(reused.reason))
+        return stored
 
     async def send(
         self, topic_id: UUID, where: DelayTarget, delayed: Sequence[DelayedRequest], timeout_s: float

@@ -7,16 +7,12 @@ their request ids, so the topic's leader recognizes duplicates.
 import asyncio
 from contextlib import suppress
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import CoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
-from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext, PartitionDelivery
 from ottla.cluster.messaging.delays.records import DelayKey
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine, PendingDelivery
-from ottla.cluster.messaging.publishing.publish_service import PublishService
-from ottla.cluster.services.admin import AdminService
 from ottla.storage.work_steps import yield_to_loop
 
 DUE_PER_STEP = 1000
@@ -28,12 +24,10 @@ LOOK_AGAIN_S = 1.0
 class DueRecordSender:
     """Passes due records to the deliveries of their partitions."""
 
-    def __init__(
-        self, leader: DelayLeader, publish: PublishService, earlier: EarlierAppends, admin: AdminService, clock: Clock
-    ) -> None:
+    def __init__(self, leader: DelayLeader, context: DeliveryContext) -> None:
         self._leader = leader
-        self._clock = clock
-        self._way = DeliveryContext(publish, earlier, admin, clock)
+        self._clock = context.clock
+        self._way = context
         self._lanes: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
 
     async def send_due_records(self) -> None:

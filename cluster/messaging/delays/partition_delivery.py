@@ -3,8 +3,10 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import islice
+from typing import TypeVar
 
 from ottla.clock import Clock
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -14,8 +16,9 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.delays.delay_leader import ask_all
 from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
-from ottla.cluster.messaging.delays.regrouping import regrouped
+from ottla.cluster.messaging.delays.regrouping import regrouped, with_new_id
 from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay
+from ottla.cluster.messaging.delays.reused_ids import ReusedIds
 from ottla.cluster.messaging.delays.state_machine import KNOWN_MS, DelayStateMachine, PendingDelivery
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.caller import THIS_BROKER
@@ -27,6 +30,7 @@ from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.node_log import get_logger
 
 log = get_logger("delays")
+T = TypeVar("T")
 
 SENDING_BYTES = 1 << 20
 SENDING_BATCHES = 1000
@@ -46,9 +50,12 @@ MAX_BYTES_PER_STEP = 64 << 10
 class DeliveryContext:
     """The dependencies that all deliveries of a node share."""
 
-    def __init__(self, publish: PublishService, earlier: EarlierAppends, admin: AdminService, clock: Clock) -> None:
+    def __init__(
+        self, publish: PublishService, earlier: EarlierAppends, reused_ids: ReusedIds, admin: AdminService, clock: Clock
+    ) -> None:
         self.publish = publish
         self.earlier = earlier
+        self.reused_ids = reused_ids
         self.admin = admin
         self.clock = clock
         self.sendings = asyncio.Semaphore(SENDINGS)
@@ -112,8 +119,22 @@ class PartitionDelivery:
         if found.error.retriable or found.error.code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             # The next attempt checks whether the topic was deleted.
             raise found.error
-        self._drop(sent[len(found.offsets)], str(found.error))
+        refused = sent[len(found.offsets)]
+        await self._settle_refused(refused, next(value for delivery, value in read if delivery is refused), found.error)
         return True
+
+    async def _settle_refused(self, delivery: PendingDelivery, value: DelayValue, error: OttlaError) -> None:
+        """Drop records that their topic refuses. If a later request has taken their id, store them under another one
+        instead, because they were acknowledged. Raises OttlaError.
+        """
+        if error.code == ErrorCode.INVALID_RECORD:
+            reused = await self._way.reused_ids.find(self._where, [value.batch], MAX_WAIT_S)
+            if reused.index is not None:
+                name = DelayKey.parse(delivery.name)
+                await self._shard.call(RepartitionDelay(name, [await _rewritten(partial(with_new_id, name), value)]))
+                self._remove([delivery])
+                return
+        self._drop(delivery, str(error))
 
     async def _keep_moved_split(
         self, read: Sequence[tuple[PendingDelivery, DelayValue]], topic: TopicImage
@@ -226,8 +247,9 @@ class PartitionDelivery:
 
 async def _regrouped(name: DelayKey, kept: DelayValue, partitions: int) -> list[tuple[DelayKey, DelayValue]]:
     """Return the batches for the new number of partitions. Empty when all records stay."""
-    if len(kept.batch) <= MAX_BYTES_PER_STEP:
-        parts = regrouped(name, kept, partitions)
-    else:
-        parts = await run_in_cpu_thread(regrouped, name, kept, partitions)
+    parts = await _rewritten(partial(regrouped, name, partitions=partitions), kept)
     return [] if parts == [(name, kept)] else parts
+
+
+async def _rewritten(rewrite: Callable[[DelayValue], T], value: DelayValue) -> T:
+    return rewrite(value) if len(value.batch) <= MAX_BYTES_PER_STEP else await run_in_cpu_thread(rewrite, value)

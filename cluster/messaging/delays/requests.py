@@ -37,7 +37,7 @@ class StoreDelay(NamedTuple):
 
 
 class RepartitionDelay(NamedTuple):
-    """Replace one batch by several, atomically, because the topic has more partitions now."""
+    """Replace one batch by several, atomically, because the topic has more partitions now or its id is in use."""
 
     name: DelayKey
     parts: Sequence[tuple[DelayKey, DelayValue]]

@@ -22,19 +22,19 @@ async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
         kept = log.read(offset, len(sent), end_offset=log.log_end_offset)
     except OffsetOutOfRangeError:
         return
-    if parse_header(kept).base_offset == offset:
+    header = parse_header(kept)
+    if header.base_offset == offset and header.records_count == header.last_offset_delta + 1:
         await check_same(kept, sent, partition.name)
 
 
 async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
     """Raise InvalidRecordError when two batches differ in more than their timestamps.
 
-    `sent` is not compressed. Timestamps and expiries may differ because the node sets them. Batches with different
-    numbers of records are not compared.
+    `sent` is not compressed. Timestamps and expiries may differ because the node sets them.
     """
     known, given = parse_header(kept), parse_header(sent)
     if known.records_count != given.records_count:
-        return
+        raise _reused(where)
     if known.compression == Compression.NONE:
         ours = memoryview(kept)[HEADER_BYTES : known.size]
         if ours == memoryview(sent)[HEADER_BYTES : given.size]:
@@ -45,11 +45,15 @@ async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
     yield_budget = YieldBudget()
     for one, other in zip(records, decode_batch(sent), strict=True):
         if _content(one) != _content(other):
-            raise InvalidRecordError(
-                f"an earlier request with this id contained other records for {where}, and these were not stored: give "
-                f"each request its own id"
-            )
+            raise _reused(where)
         await yield_budget.pause()
+
+
+def _reused(where: str) -> InvalidRecordError:
+    return InvalidRecordError(
+        f"an earlier request with this id contained other records for {where}, and these were not stored: give each "
+        f"request its own id"
+    )
 
 
 def _content(record: Record) -> object:

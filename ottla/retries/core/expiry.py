@@ -16,7 +16,12 @@ def expiry_header(start_ms: int, ttl: Duration, what: str) -> Header:
     ttl_ms = delay_ms(ttl, what)
     if not ttl_ms:
         raise DurationError(f"{what}={ttl!r} is invalid: use at least 1 ms, or None for a record that never expires")
-    return EXPIRES_AT, b"%d" % (start_ms + ttl_ms)
+    return expiry_at(start_ms + ttl_ms)
+
+
+def expiry_at(time_ms: int) -> Header:
+    """Return the header of a record that expires at this time."""
+    return EXPIRES_AT, b"%d" % time_ms
 
 
 def expires_at_ms(headers: Sequence[Header]) -> int | None:

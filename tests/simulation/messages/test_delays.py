@@ -345,3 +345,35 @@ def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyP
         await cluster.stop()
 
     simulate(run())
+
+
+@pytest.mark.parametrize("first_delay_ms", [0, 100, 5000])
+@pytest.mark.parametrize("second_delay_ms", [0, 100])
+@pytest.mark.parametrize("second_records", [1, 2])
+def test_other_records_with_a_used_id_are_refused_or_delivered(
+    first_delay_ms: int, second_delay_ms: int, second_records: int
+) -> None:
+    """Only a plain request after one that still waits is accepted, because its leader does not know that one."""
+
+    async def run() -> None:
+        cluster = await begin(6)
+        broker = cluster.brokers()[0]
+        first = request("a/first", "id", delay_ms=first_delay_ms)
+        second = request("a/second", "id", delay_ms=second_delay_ms)
+        second.records.extend(list(second.records) * (second_records - 1))
+        await publish_once(broker, first)
+        await asyncio.sleep(1)
+        expected = ["a/first"]
+        if first_delay_ms > 1000 and not second_delay_ms:
+            await publish_once(broker, second)
+            expected[:0] = ["a/second"] * second_records
+        else:
+            with pytest.raises(OttlaError, match="this id") as refusal:
+                await publish_once(broker, second)
+            assert refusal.value.code == ErrorCode.INVALID_RECORD
+            await publish_once(broker, first)
+        await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
+        assert [record.value for record in committed(cluster)] == expected
+        await cluster.stop()
+
+    simulate(run())
