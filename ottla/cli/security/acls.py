@@ -11,6 +11,7 @@ from ottla.cli.security import acl_options as options
 from ottla.cli.security import readable_copies
 from ottla.cli.terminal import echo
 from ottla.client.security.acl_roles import acl_operation
+from ottla.cluster.security.authorization.standard_authorizer import NEEDS_CLUSTER_RIGHT
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -176,6 +177,8 @@ def _print_explanation(wanted: pb.Acl, found: pb.ExplainAccessResponse, *, json:
     remedy = ""
     if not found.allowed:
         remedy = f"ottla acls remove {_as_options(found.acl)}" if has_acl else f"ottla acls add {_as_options(wanted)}"
+        if found.reason == NEEDS_CLUSTER_RIGHT.reason:
+            remedy = f"ottla acls add {shlex.join(['--allow', wanted.principal, '--operation', 'alter', '--cluster'])}"
     facts = {
         "allowed": found.allowed,
         "reason": found.reason,

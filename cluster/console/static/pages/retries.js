@@ -56,7 +56,7 @@ async function retryNow(group, selection) {
 function GiveUp({ group, selection, subject, onClose }) {
   async function giveUp() {
     const { changed } = await request("POST", path`/groups/${group}/retries/give-up`, selection);
-    toast(`The app moves ${plural(changed, "record")} to the dead letters, if it runs.`);
+    toast(`The app moves ${plural(changed, "record")} to the dead letters, if it runs and still reads the topic.`);
   }
   return html`<${FormDialog} title="Give up ${subject}" submit="Give up" danger onSubmit=${giveUp} onClose=${onClose}>
     <p>A record that is given up becomes a dead letter without further attempts. There it can be edited and redriven.</p>
