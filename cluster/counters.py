@@ -78,6 +78,13 @@ class IsrChanges:
         self.expands += not before.issuperset(after)
 
 
+class ConsumerCounters:
+    """Counts, for Consume and Pull, the expired records, and the warnings that one key fills a read-ahead."""
+
+    def __init__(self) -> None:
+        self.expired = self.hot_keys = 0
+
+
 class RequestDurations:
     """Records how long client requests took, by API name of the Kafka protocol."""
 
@@ -118,6 +125,7 @@ class NodeCounters:
         self.requests = RequestDurations()
         self.traffic = TrafficCounters()
         self.isr_changes = IsrChanges()
+        self.consumers = ConsumerCounters()
         self.tls: dict[str, TlsCounters] = {}
         """By listener."""
         self.audit: AuditCounters | None = None

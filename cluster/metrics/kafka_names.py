@@ -83,6 +83,11 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
     count, size_bytes = facts.stray_logs
     yield _gauge("ottla_stray_logs", "Logs set aside: unknown to the metadata, or truncated records.", count)
     yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
+    for name, meaning, value in (
+        ("expired_records", "Records that Consume and Pull did not deliver after their ttl.", facts.expired_records),
+        ("hot_keys", "Warnings that one key fills the read-ahead of Consume or Pull.", facts.hot_keys),
+    ):
+        yield one(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
     yield histogram(
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",

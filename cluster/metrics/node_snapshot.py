@@ -59,7 +59,8 @@ class NodeSnapshot(NamedTuple):
 
     is_controller: whether this node is the active controller. controller_id: the active controller it knows, -1 for
     none. recent: durations of the last minute or two. idle: the idle share of the event loop. stray_logs: their
-    number and their bytes. tls: the listeners with certificates, with their names.
+    number and their bytes. tls: the listeners with certificates, with their names. expired_records, hot_keys: see
+    `ConsumerCounters`.
     """
 
     node_id: int
@@ -86,3 +87,5 @@ class NodeSnapshot(NamedTuple):
     stray_logs: tuple[int, int] = (0, 0)
     tls: Sequence[tuple[str, TlsCounters]] = ()
     audit: AuditCounters | None = None
+    expired_records: int = 0
+    hot_keys: int = 0

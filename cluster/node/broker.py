@@ -345,6 +345,7 @@ class Broker:
             CoarseTimers(),
             RateLimitedLogger(get_logger("consumers"), LASTING_S),
             self.authorizer,
+            self.environment.counters.consumers,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_limit())
         self.pulls = PullService(

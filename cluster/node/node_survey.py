@@ -86,6 +86,8 @@ class NodeSurvey:
             (len(stray_logs), sum(each.size_bytes for each in stray_logs)),
             list(self._counters.tls.items()),
             self._counters.audit,
+            self._counters.consumers.expired,
+            self._counters.consumers.hot_keys,
         )
 
     def _controller_id(self) -> int:

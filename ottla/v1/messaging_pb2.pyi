@@ -479,6 +479,7 @@ class PullRequest(_message.Message):
     TEXT_FIELD_NUMBER: _builtins.int
     MAX_RESPONSE_BYTES_FIELD_NUMBER: _builtins.int
     PRIORITIES_FIELD_NUMBER: _builtins.int
+    DEAD_LETTER_EXPIRED_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     max_records: _builtins.int
     """0 means 100."""
@@ -493,6 +494,8 @@ class PullRequest(_message.Message):
     record waits for a call that accepts it, and blocks only its own key. When no other records are left, the call
     ends with RESOURCE_EXHAUSTED and the record's position.
     """
+    dead_letter_expired: _builtins.bool
+    """As in Subscription. The call that begins to read the group decides; later ones may omit it."""
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Required in the first call for a group; optional afterwards."""
@@ -512,10 +515,11 @@ class PullRequest(_message.Message):
         text: _builtins.bool = ...,
         max_response_bytes: _builtins.int = ...,
         priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        dead_letter_expired: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "priorities", b"priorities", "text", b"text", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["ack_deadline_ms", b"ack_deadline_ms", "dead_letter_expired", b"dead_letter_expired", "group", b"group", "max_records", b"max_records", "max_response_bytes", b"max_response_bytes", "max_wait_ms", b"max_wait_ms", "priorities", b"priorities", "text", b"text", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -71,6 +71,7 @@ class GrpcPull:
             wait_ms,
             deadline_ms,
             checked_priorities(request.priorities, request.topics),
+            request.dead_letter_expired,
         )
         found = await self._pulls.pull_records(take, _max_wait_s(wait_ms / 1000, time_left_s))
         response = pb.PullResponse()

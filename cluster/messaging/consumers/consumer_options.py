@@ -55,7 +55,7 @@ class ConsumerOptions(NamedTuple):
                 in_memory_for="5s" if self.by_key else "8760h",
             ),
             # The client is told that its acknowledgements are committed.
-            HandlerLimits(self.max_records, window=max(2 * self.max_records, 1000), exact_commits=True),
+            HandlerLimits(self.max_records, exact_commits=True),
             by_key=self.by_key,
             dead_letter_expired=self.dead_letter_expired,
         )

@@ -6,6 +6,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from ottla.clock import Clock
+from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
@@ -40,6 +41,7 @@ class ConsumerDependencies(NamedTuple):
     timetable: CoarseTimers
     lines: RateLimitedLogger
     authorizer: Authorizer
+    counters: ConsumerCounters
 
 
 class NodeDueClock:

@@ -46,7 +46,7 @@ class HostedConsumer:
         self.commits = OffsetCommitter(node.groups, caller, options.subscription.group, self._member, self.changed)
         limit = InFlightLimit(options.max_records, options.max_bytes)
         self.records = OutstandingRecords(
-            f"{node_id}-{name}", limit, memory, self.commits, self.changed, options.priorities
+            f"{node_id}-{name}", limit, memory, self.commits, self.changed, options.priorities, node.counters
         )
         self._rights = ConsumerRights(node.authorizer, node.admin, caller, "Consume", options.subscription.group)
         self.partitions = AssignedPartitions(

@@ -5,6 +5,7 @@ import logging
 from collections import deque
 from typing import NamedTuple, Protocol
 
+from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import AckId
 from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES
 from ottla.node_log import get_logger
@@ -111,6 +112,8 @@ class RecordMemory:
 class ReadyPartitions(Protocol):
     """Collects partitions that have records to deliver."""
 
+    counters: ConsumerCounters
+
     def mark_ready(self, in_flight: "InFlightRecords", /) -> None:
         """Add a partition that may have records."""
         ...
@@ -182,6 +185,7 @@ class InFlightRecords:
             if not (record.headers and self.dispatcher.expire(record, run)):
                 return self._delivery(run, record)
             self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
+            self._queue.counters.expired += 1
             expired += 1
         return None
 
@@ -326,7 +330,8 @@ class InFlightRecords:
                 self._moved.clear()
                 await self._moved.wait()
             while not self.dispatcher.room or not self._memory.admits(self.dispatcher.buffered.size):
-                self.dispatcher.report_hot_key()
+                if self.dispatcher.report_hot_key():
+                    self._queue.counters.hot_keys += 1
                 self._moved.clear()
                 self._memory.wake_later(self._moved)
                 await self._moved.wait()

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterable, Mapping
 
+from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
 from ottla.cluster.messaging.consumers.in_flight_records import (
     DeliveredRecord,
@@ -27,11 +28,13 @@ class OutstandingRecords:
         commits: OffsetCommitter,
         consumer_changed: asyncio.Event,
         priorities: Mapping[str, int],
+        counters: ConsumerCounters,
     ) -> None:
         """name: unique in the cluster. consumer_changed: set when there may be something to send to the client.
         priorities: by topic.
         """
-        self.priorities = priorities
+        self._priorities = priorities
+        self.counters = counters
         self._name = name
         self._limit = limit
         self._memory = memory
@@ -84,7 +87,7 @@ class OutstandingRecords:
         self._commit_and_wake_stream()
 
     def _priority(self, partition: InFlightRecords) -> int:
-        return self.priorities.get(partition.dispatcher.source.topic, 0)
+        return self._priorities.get(partition.dispatcher.source.topic, 0)
 
     def _commit_and_wake_stream(self) -> None:
         self._commits.schedule_commit()

@@ -20,7 +20,7 @@ from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
-from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
+from ottla.cluster.messaging.consumers.pulled_group import IDLE_S, PulledGroup
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
@@ -58,6 +58,7 @@ class Receive(msgspec.Struct, frozen=True, tag=True):
     wait_ms: int
     deadline_ms: int
     priorities: dict[str, int] = {}
+    dead_letter_expired: bool = False
 
 
 class NegativeAck(msgspec.Struct, frozen=True, array_like=True):
@@ -279,21 +280,25 @@ class PullService:
                 raise InvalidRequestError(
                     f"group {asked.group} reads {', '.join(found.topics)}: leave topics out, or use another group"
                 )
-            if asked.priorities and asked.priorities != found.priorities:
+            if asked.priorities and asked.priorities != (priorities := found.options.priorities):
                 raise InvalidRequestError(
-                    f"group {asked.group} is read with the priorities {found.priorities}: use those, or none"
+                    f"group {asked.group} is read with the priorities {priorities}: use those, or none"
+                )
+            if asked.dead_letter_expired and not found.options.dead_letter_expired:
+                raise InvalidRequestError(
+                    f"group {asked.group} is read without dead_letter_expired: to change that, stop its calls for "
+                    f"{IDLE_S:g} s"
                 )
             return found
         topics = asked.topics or self._topics_of(asked)
         self._check_rights(asked, topics)
         wanted = GroupSubscription(asked.group, topics, "", None, REBALANCE_MS)
-        terms = ConsumerOptions(
-            wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, checked_priorities(asked.priorities, topics)
-        )
+        priorities = checked_priorities(asked.priorities, topics)
+        options = ConsumerOptions(wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, priorities, asked.dead_letter_expired)
         # All clients of the group share this member, so it must not depend on the rights of the first one.
         member = THIS_BROKER._replace(host=asked.caller.host, client_id=asked.caller.client_id)
-        consumer = self._deliveries.open(member, terms)
-        group = self._groups[asked.group] = PulledGroup(consumer, topics)
+        consumer = self._deliveries.open(member, options)
+        group = self._groups[asked.group] = PulledGroup(consumer, options)
         self._deliveries.supervise(self._run(asked.group, group), asked.group)
         return group
 

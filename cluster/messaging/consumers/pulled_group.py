@@ -2,9 +2,10 @@
 
 import asyncio
 from collections import OrderedDict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from heapq import heappop, heappush
 
+from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
@@ -35,8 +36,9 @@ class TooManyPullsError(OttlaError):
 class PulledGroup:
     """Leases a consumer's records to clients, and redelivers those that are not acknowledged before their deadline."""
 
-    def __init__(self, consumer: HostedConsumer, topics: Sequence[str]) -> None:
-        self.topics = topics
+    def __init__(self, consumer: HostedConsumer, options: ConsumerOptions) -> None:
+        self.options = options
+        self.topics = options.subscription.topics
         self._consumer = consumer
         self._turn = asyncio.Lock()
         self._deadlines: list[tuple[float, str]] = []
@@ -49,11 +51,6 @@ class PulledGroup:
         self._more = asyncio.Event()
         self.closed = asyncio.Event()
         self._used_s = asyncio.get_running_loop().time()
-
-    @property
-    def priorities(self) -> Mapping[str, int]:
-        """Return the priorities of the group's topics."""
-        return self._consumer.records.priorities
 
     @property
     def is_over(self) -> bool:

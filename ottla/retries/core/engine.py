@@ -20,6 +20,7 @@ from ottla.retries.core.actions import (
 from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, OUTAGE, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.held_records import HeldRecords
 from ottla.retries.core.key_queue import HERE, IN_RETRY_LOG, AfterDeadLetter, PendingRecord
 from ottla.retries.core.key_scheduler import WAITING_MAX, HandlerLimits, KeyScheduler
 from ottla.retries.core.pending_records import PendingRecords
@@ -75,17 +76,20 @@ class RetryEngine:
         )
         self._moves.restore()
         self._first = FirstAttempts(self._records, self._moves)
+        self._held = HeldRecords(self._progress, self._scheduler) if self._limits.exact_commits else None
 
     # Actions.
 
     def begin_call(self, now_ms: int) -> HandlerCall | None:
         """Return the next call of the handler, if one may begin now."""
-        first = self._first
-        if self._health.is_outage:
+        first, held = self._first, self._held
+        if self._health.is_outage or (held and self._progress.is_full):
             first.move_all()
         while True:
             if (self._attempt_logged or self._scheduler.has_keys) and (call := self._begin_queued(now_ms)):
                 return call
+            if held and held.release_next():
+                continue
             if not first.waiting or not self._calls.has_slot(self._limits.concurrency):
                 return None
             if self._limits.together:
@@ -117,6 +121,8 @@ class RetryEngine:
         if self._attempt_logged:
             return self._call(self._attempt_logged.popleft())
         while (item := self._scheduler.next(now_ms)) is not None:
+            if self._held and self._held.hold(item):
+                continue
             if item.tries.crashes and self._is_given_up(item, self._health, now_ms):
                 self._scheduler.share(item)
                 self._moves.give_up(item)
@@ -165,8 +171,7 @@ class RetryEngine:
 
     @property
     def _is_full(self) -> bool:
-        waiting = self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
-        return waiting or (self._limits.exact_commits and self._progress.is_full)
+        return self.waiting >= WAITING_MAX or self._progress.unfinished >= self._limits.window
 
     def position(self) -> tuple[int, str]:
         """Return what to commit: the first unfinished offset, and as metadata the finished records beyond it and what

@@ -61,6 +61,10 @@ class FinishedOffsets:
         if start < end:
             self.add(start, end)
 
+    def ends_at(self, offset: int) -> bool:
+        """Return whether adding this offset would extend a range, instead of beginning one."""
+        return offset == self.low or offset in self._start_of
+
     def __contains__(self, offset: int) -> bool:
         return offset < self.low or any(a <= offset < b for a, b in self._end_of.items())
 

@@ -20,7 +20,7 @@ class HandlerLimits(NamedTuple):
 
     concurrency: how many handlers run at a time. window: how many unfinished records may be in memory. together: one
     call of the handler gets many records. Several may have the same key, unless the key is in the retry log.
-    exact_commits: stop fetching before a commit could not list all finished records; this needs a small window.
+    exact_commits: hold records back before a commit could not list all finished ones.
     """
 
     concurrency: int = 16

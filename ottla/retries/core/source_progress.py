@@ -53,6 +53,10 @@ class SourceProgress:
         """The first offset that the group would read again after a crash."""
         return self._finished.low
 
+    def follows_finished(self, offset: int) -> bool:
+        """Return whether the record before an unfinished one is finished."""
+        return self._finished.ends_at(offset)
+
     def was_fetched(self, offset: int) -> bool:
         """Return whether the offset is before the next one to fetch."""
         return offset < self._next

@@ -8,7 +8,7 @@ from ottla.retries.core import retry_summary
 from ottla.retries.core.actions import HandlerCall, SendToDeadLetters, StoreAttempt, StoreForRetry
 from ottla.retries.core.attempts import RUNNING, UNTRIED, Attempts
 from ottla.retries.core.engine import RetryEngine
-from ottla.retries.core.finished_offsets import encode
+from ottla.retries.core.finished_offsets import decode, encode
 from ottla.retries.core.key_scheduler import HandlerLimits
 from ottla.retries.core.policy import AfterExhaustion, Exponential, Failure, Retry
 from ottla.retries.core.process_calls import ProcessCalls
@@ -233,3 +233,28 @@ def test_the_position_passes_deleted_records_that_the_last_commit_lists_as_finis
         engine.fetched([(offset, None, 0)])
         engine.succeeded(*(call.offset for call in begun(engine, 0)))
     assert engine.position() == (101, encode(101, ()))
+
+
+def test_exact_commits_list_every_finished_record_however_many_are_fetched() -> None:
+    """One key is stuck, and another one alternates with it. The next owner continues with the same commit."""
+    limits, records = HandlerLimits(exact_commits=True), [(n, b"%d" % (n % 2), 0) for n in range(10_000)]
+    engine, finished = RetryEngine(RETRY, RetryLogState(), 0, "", limits), list[int]()
+    engine.fetched(records)
+    while (call := engine.begin_call(0)) is not None:
+        if call.offset:
+            engine.succeeded(call.offset)
+            finished.append(call.offset)
+    committed, metadata = engine.position()
+    assert [span.start for span in decode(committed, metadata)] == finished
+
+    for owner in (engine, RetryEngine(RETRY, RetryLogState(), committed, metadata, limits)):
+        assert owner.room
+        if owner is engine:
+            owner.returned(0)
+        else:
+            owner.fetched(records)
+        rest = []
+        while (call := owner.begin_call(0)) is not None:
+            owner.succeeded(call.offset)
+            rest.append(call.offset)
+        assert sorted(finished + rest) == list(range(10_000))

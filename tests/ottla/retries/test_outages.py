@@ -89,6 +89,7 @@ def test_a_bad_record_waits_for_a_good_one() -> None:
     assert (process.dead_letters, len(process.done)) == ([b"bad"], 1)
 
 
+@pytest.mark.level("ci")
 def test_a_deployment_that_cannot_decode_records_loses_none() -> None:
     process = Process(Retry(), [keys(264, 264)], lambda *_: Failure(undecodable=True))
     process.run(23 * HOUR_MS)

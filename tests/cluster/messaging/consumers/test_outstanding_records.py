@@ -13,7 +13,7 @@ from ottla.retries.dead_letter_topic import SourcePartition
 def test_a_consumer_that_ends_abruptly_releases_its_open_partitions() -> None:
     async def run() -> None:
         memory = RecordMemory(1000)
-        records = OutstandingRecords("c", InFlightLimit(1, 1), memory, Mock(), asyncio.Event(), {})
+        records = OutstandingRecords("c", InFlightLimit(1, 1), memory, Mock(), asyncio.Event(), {}, Mock())
         dispatcher: Any = Mock(source=SourcePartition("g", "t", 0))
         await records.open_partition(dispatcher, Mock()).drain(0)
         assert memory.partitions == 1

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -38,7 +39,7 @@ def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPa
 
     async def run() -> None:
         consumer: Any = Leaver()
-        group = PulledGroup(consumer, ["orders"])
+        group = PulledGroup(consumer, Mock())
         await group.run_until_idle()
         assert group.is_over
 
