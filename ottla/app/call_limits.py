@@ -88,6 +88,7 @@ class CallLimiter:
         self._clock = clock
         self._rate = asyncio.Lock()
         self._next_ms = 0.0
+        self._refunded = asyncio.Event()
 
     async def acquire(self) -> None:
         """Wait until a call may begin. Call `began` without an `await` in between if one does, and `release` later."""
@@ -109,17 +110,25 @@ class CallLimiter:
         # A clock that is set back must not stop the handler.
         self._next_ms = min(self._next_ms, self._clock.now_ms() + self._limits.interval_ms)
         if self._next_ms > self._clock.now_ms():
-            await self._clock.wait(asyncio.Event(), math.ceil(self._next_ms))
+            self._refunded.clear()
+            await self._clock.wait(self._refunded, math.ceil(self._next_ms))
 
     async def _acquire_app_slot(self) -> None:
         if self._app_slots is not None:
             await self._app_slots.acquire(self._limits.priority)
 
-    def began(self) -> None:
-        """Count a call towards the rate."""
+    def began(self) -> float:
+        """Count a call towards the rate. Returns when the next one may begin, for `refund`."""
         interval_ms = self._limits.interval_ms
         earliest_ms = self._clock.now_ms() - (CATCH_UP_MS if interval_ms < CATCH_UP_MS else 0)
         self._next_ms = max(self._next_ms, earliest_ms) + interval_ms
+        return self._next_ms
+
+    def refund(self, next_ms: float) -> None:
+        """Undo `began`, because the handler was not called. Does nothing if another call has begun since."""
+        if next_ms == self._next_ms:
+            self._next_ms -= self._limits.interval_ms
+            self._refunded.set()
 
     def release(self) -> None:
         """Return the slots of `acquire`."""

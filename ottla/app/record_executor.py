@@ -31,8 +31,10 @@ def outcome(task: asyncio.Task[None], *, closed: bool) -> BaseException | None:
 class RecordHandler(Protocol):
     """Calls the handler with a record and reports the result to the dispatcher."""
 
-    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
-        """Process a record. Exceptions of the handler are reported to the dispatcher."""
+    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> bool:
+        """Process a record. Exceptions of the handler are reported to the dispatcher. Returns False if the record is
+        finished without a call of the handler.
+        """
         ...
 
 
@@ -119,9 +121,15 @@ class RecordExecutor:
         run = self._dispatcher.begin_call()
         if run is None:
             limiter.release()
-        else:
-            limiter.began()
         return run
+
+    async def _call_limited(self, limiter: CallLimiter, run: HandlerCall) -> None:
+        next_ms = limiter.began()
+        try:
+            if not await self._caller.call(self._dispatcher, run):
+                limiter.refund(next_ms)
+        finally:
+            limiter.release()
 
     async def _work(self) -> None:
         loop = asyncio.get_running_loop()
@@ -139,11 +147,10 @@ class RecordExecutor:
                 # When this handler first waits, another task looks for more records.
                 self._looks, self._looked_s = True, loop.time()
                 loop.call_soon(self.wake)
-            try:
+            if limiter is None:
                 await call(dispatcher, run)
-            finally:
-                if limiter is not None:
-                    limiter.release()
+            else:
+                await self._call_limited(limiter, run)
             if task.cancelling() or self._has_changed_context():
                 await clear_cancellation()
                 return

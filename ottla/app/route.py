@@ -22,6 +22,7 @@ from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason
+from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.ports import RecordGoneError
 
@@ -81,11 +82,11 @@ class Route:
         handler = self._subscriptions[0].handler
         return handler if isinstance(handler, BatchHandler) else None
 
-    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> None:
-        """Process a record and report the result."""
+    async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> bool:
+        """Process a record and report the result. Returns False if the record has expired or was deleted."""
         record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
         if record is None or (record.headers and self.expire(dispatcher, record, run)):
-            return
+            return False
         self._dispatcher = dispatcher
         message = as_message(record, dispatcher, run.attempt)
         step = self.settings.step
@@ -120,6 +121,7 @@ class Route:
                 self._requests.pop(run.offset, None)
                 self._unmatched.discard(run.offset)
             counts.called(perf_counter_ns() - began_ns)
+        return True
 
     def expire(self, dispatcher: Dispatcher, record: Record, run: HandlerCall) -> bool:
         """Finish a record without its handler if it has expired. Returns whether it has."""
@@ -188,7 +190,7 @@ class Route:
         self.counts.failed += 1
         meaning = (batch_failure if in_batch else failure)(error, self.settings.retry)
         why = reason(error, non_retryable=meaning.non_retryable or meaning.undecodable)
-        next_ms = dispatcher.failed(message.offset, why, meaning)
+        next_ms = dispatcher.failed(message.offset, why, meaning._replace(expires_ms=expires_at_ms(message.headers)))
         self._state.failures.failed(message, error, why, next_ms, is_outage=dispatcher.state.is_outage)
         step = self.settings.step
         return why if next_ms is None and (step is None or step.is_last(why)) else None

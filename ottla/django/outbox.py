@@ -2,19 +2,21 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from datetime import datetime
 from typing import Any
 
 from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.models.functions import Now
-from sqlalchemy import URL, Engine, create_engine
+from sqlalchemy import URL, Engine, create_engine, inspect
+from sqlalchemy.exc import OperationalError
 
 from ottla import database
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.database.outbox import check_name, record_columns
-from ottla.django.transactions import rows_in_transaction
+from ottla.django.transactions import SETUP, rows_in_transaction
 from ottla.durations import Duration
 from ottla.records.record import Header
 
@@ -76,9 +78,17 @@ class Outbox:
         # The settings are read only now, because Django's test runner replaces the name of the database.
         engine = _engine(self._using)
         try:
+            await asyncio.to_thread(_check_tables, engine)
             yield database.Outbox(database.Database(engine, create_tables=False), self._bootstrap, name=self._name)
         finally:
             await asyncio.to_thread(engine.dispose)
+
+
+def _check_tables(engine: Engine) -> None:
+    """Raise DatabaseError if the migration has not run. The relay reports an outage of the database, and waits."""
+    with suppress(OperationalError):
+        if not inspect(engine).has_table(tables.outbox.name):
+            raise DatabaseError(f"the database {engine.url.database} has no table {tables.outbox.name}: {SETUP}")
 
 
 def _engine(using: str) -> Engine:

@@ -12,6 +12,7 @@ from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason
+from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.policy import Failure
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
@@ -240,7 +241,9 @@ class InFlightRecords:
         if found is None or found.attempt != attempt:
             return False
         reason = REJECTED if reject else NACKED
-        self.dispatcher.failed(offset, reason, Failure(reject, after_ms))
+        self.dispatcher.failed(
+            offset, reason, Failure(reject, after_ms, expires_ms=expires_at_ms(found.record.headers))
+        )
         self._end_delivery(found)
         return True
 

@@ -29,7 +29,7 @@ from ottla.retries.core.policy import Failure, Retry
 from ottla.retries.core.process_calls import PartitionCalls
 from ottla.retries.core.record_moves import RecordMoves
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import Resolution, RetryLogRecord
+from ottla.retries.core.retry_log_records import FROM_SOURCE, Resolution, RetryLogRecord
 from ottla.retries.core.retry_log_state import RecordLocation, RetryingRecord, RetryLogState
 from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SourceProgress
@@ -307,6 +307,8 @@ class RetryEngine:
         pause_ms = self._retry.backoff.after(item.tries.calls) if failure.after_ms is None else failure.after_ms
         if not failure.in_batch and (health.is_outage or item.tries.counted >= self._retry.attempts):
             pause_ms = pause_ms or UNLIMITED_PAUSE_MS
+        if failure.expires_ms is not None and item.dead_letter == FROM_SOURCE:
+            pause_ms = min(pause_ms, max(0, failure.expires_ms - now_ms))
         item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
         if failure.kept or item.stage is IN_RETRY_LOG or item.stored is not None:
             self._writes.note_attempts(item)

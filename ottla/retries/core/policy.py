@@ -144,6 +144,7 @@ class Failure(NamedTuple):
     attempt, so that it also counts after the partition has moved to another member. undecodable: more attempts are
     useless, unless this is an outage: a deployment may be unable to decode any record. reason: for users.
     in_batch: another record of the call may be the cause, so this one is not given up before it was tried alone.
+    expires_ms: when the record expires; it does not delay its key beyond that.
     """
 
     non_retryable: bool = False
@@ -152,3 +153,4 @@ class Failure(NamedTuple):
     undecodable: bool = False
     reason: str = ""
     in_batch: bool = False
+    expires_ms: int | None = None

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from ottla import App, AppError, Message, RetryTopics, Router
+from ottla import App, AppError, Message, Retry, RetryTopics, Router
 from ottla.durations import DurationError
 from ottla.lab.loop import simulate
 from ottla.retries.core.priority_queue import PriorityQueue
@@ -171,3 +171,34 @@ def test_an_item_with_a_higher_priority_always_gets_the_next_turn() -> None:
     for number in range(30):
         queue.add(-1, 1)
         assert (queue.pop(), queue.pop(), queue.pop())[:2] == (-1, 2 * number)
+
+
+def test_expired_records_do_not_count_towards_the_rate_limit() -> None:
+    app, calls = App("mailer"), list[str]()
+
+    @app.listen("mails", rate_limit="1/m")
+    async def send(value: str) -> None:
+        calls.append(value)
+
+    with TestApp(app) as test:
+        for number in range(20):
+            test.run(app.send("mails", "first" if number == 0 else "old", key=str(number), ttl="10s"))
+        test.send("mails", ["fresh"])
+        test.advance("61s")
+    assert calls == ["first", "fresh"]
+
+
+def test_a_key_continues_when_its_failed_record_expires() -> None:
+    app, calls = App("mailer"), list[str]()
+
+    @app.listen("mails", retry=Retry(backoff="1h"))
+    async def send(value: str) -> None:
+        calls.append(value)
+        if value == "old":
+            raise ConnectionError
+
+    with TestApp(app) as test:
+        test.run(app.send("mails", "old", key="ann", ttl="10s"))
+        test.send("mails", [("ann", "fresh")])
+        test.advance("11s")
+    assert calls == ["old", "fresh"]

@@ -83,3 +83,9 @@ def test_the_tests_of_the_project_pass(project: Path) -> None:
 def test_ottla_run_loads_handlers_that_import_models(project: Path) -> None:
     program = "from ottla.cli.handlers.loading import load; print(load('shop.handlers:app').group)"
     assert _python(project, "-c", program) == "billing\n"
+
+
+def test_an_outbox_without_its_migration_says_so(project: Path) -> None:
+    program = "import asyncio, ottla.django; asyncio.run(ottla.django.Outbox().drain())"
+    with pytest.raises(AssertionError, match=r"has no table ottla_outbox: .* migrate"):
+        _python(project, "-c", program)
