@@ -17,7 +17,8 @@ x-node: &node
     network: host
   restart: unless-stopped
   init: true
-  stop_grace_period: 30s
+  # A node waits up to safe.stop.timeout.ms, a minute, until the others can spare it.
+  stop_grace_period: 90s
   # Keeps the last 50 MB of a node's log.
   logging:
     driver: json-file

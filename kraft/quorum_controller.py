@@ -102,11 +102,17 @@ class _PendingRequest(NamedTuple):
     offset: int
     brokers_applied: int
     voters: Collection[int]
+    staying: Collection[int]
 
     def decide(self) -> ControllerResult:
         """Have the controller handle the request. Raises MetadataError."""
         return self.controller.handle(
-            self.image, self.request, next_offset=self.offset, brokers_applied=self.brokers_applied, voters=self.voters
+            self.image,
+            self.request,
+            next_offset=self.offset,
+            brokers_applied=self.brokers_applied,
+            voters=self.voters,
+            staying=self.staying,
         )
 
 
@@ -376,7 +382,8 @@ class QuorumController:
         question, result = await self._decide(request)
         pending, offset = question.image, question.offset
         if isinstance(request, BrokerHeartbeat):
-            self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset)
+            stops = request.asks_to_stop or request.wants_shutdown
+            self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset, stops=stops)
             if self._room.record_disk_state(request.node_id, full=request.full):
                 self._wake.set()
             if result.records:
@@ -411,6 +418,7 @@ class QuorumController:
             self._next_offset,
             self._leases.lowest_offset(self._pending),
             self._voters(),
+            self._leases.staying(),
         )
 
     def _voters(self) -> Collection[int]:

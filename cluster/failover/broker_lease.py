@@ -8,6 +8,7 @@ leaders.
 import asyncio
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from enum import Enum
 
 from ottla.callbacks import Callbacks
 from ottla.cluster.clocks.cluster_clock import ClusterClock
@@ -29,6 +30,12 @@ for the answer, which still renews the lease.
 """
 URGENT_S = 0.05
 """The heartbeat interval of a broker that waits to be unfenced or to finish a controlled shutdown."""
+
+
+class _Phase(Enum):
+    """How far a broker is on its way to a controlled shutdown."""
+
+    SERVING, ASKING_TO_STOP, LEAVING = range(3)
 
 
 class BrokerLease:
@@ -68,7 +75,9 @@ class BrokerLease:
         # When this broker last changed its wish to be fenced: answers to earlier heartbeats do not reflect it.
         self._wished_ms = -1
         self._fenced = True
-        self._leaving = False
+        self._phase = _Phase.SERVING
+        self.on_stop_answer: Callbacks[str] = Callbacks()
+        """Runs with the controller's answer after `ask_to_stop`: what this broker must wait for, or ""."""
         self._gave_up = False
         self._full = False
         self._behind = False
@@ -116,9 +125,20 @@ class BrokerLease:
         self._look_at_end.set()
         self._soon.set()
 
+    @property
+    def expired_ms(self) -> int:
+        """Return how long ago the lease has ended; 0 while it holds."""
+        return 0 if self.holds else self._now_ms() - self._end_ms
+
+    def ask_to_stop(self) -> None:
+        """Ask with each heartbeat whether this broker may stop: see `on_stop_answer`."""
+        if self._phase is _Phase.SERVING:
+            self._phase = _Phase.ASKING_TO_STOP
+            self._soon.set()
+
     def leave(self) -> None:
         """Request a controlled shutdown: leaderships move first, then `may_stop` is set."""
-        self._leaving = True
+        self._phase = _Phase.LEAVING
         self._soon.set()
 
     def give_up(self) -> None:
@@ -196,6 +216,10 @@ class BrokerLease:
     def _wants_fence(self) -> bool:
         return self._gave_up or self._behind or self.is_disk_stalled
 
+    @property
+    def _leaving(self) -> bool:
+        return self._phase is _Phase.LEAVING
+
     def _reckon_end(self) -> None:
         if self._confirmed_ms is not None:
             self._end_ms = self._confirmed_ms + self._session_timeout_ms
@@ -237,6 +261,8 @@ class BrokerLease:
         soon_s = self._heartbeat_interval_s / 2
         if (self._fenced and not self._wants_fence) or (self._leaving and not self.may_stop.is_set()):
             soon_s = min(soon_s, URGENT_S)
+        elif self._phase is _Phase.ASKING_TO_STOP:
+            soon_s = min(soon_s, 2 * URGENT_S)
         try:
             async with asyncio.timeout(soon_s):
                 await self._soon.wait()
@@ -280,6 +306,7 @@ class BrokerLease:
             wants_fence=self._wants_fence,
             full=self._full,
             wall_ms=self._clock.shown_ms(),
+            asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,
         )
         asked_ms = self._now_ms()
         try:
@@ -299,6 +326,8 @@ class BrokerLease:
         if request.broker_epoch == self._incarnation.broker_epoch:
             self._clock.compared(reply, asked_ms, request.node_id)
             self._handle_reply(reply, asked_ms)
+            if request.asks_to_stop:
+                self.on_stop_answer.run(reply.stop_obstacle)
 
     def _overtaken(self, asked_ms: int) -> bool:
         """Return whether a later heartbeat was answered earlier."""

@@ -6,6 +6,8 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.records import NO_LEADER
+from ottla.kraft.metadata_cache import Metadata
 
 
 class ReadinessCheck(NamedTuple):
@@ -23,8 +25,15 @@ class Readiness:
     """
 
     def __init__(
-        self, lease: BrokerLease, driver: RaftDriver, replicas: ReplicaManager, controller: ControllerLocator
+        self,
+        lease: BrokerLease,
+        driver: RaftDriver,
+        replicas: ReplicaManager,
+        controller: ControllerLocator,
+        metadata: Metadata,
     ) -> None:
+        self._metadata = metadata
+        self._has_started = False
         self._lease = lease
         self._driver = driver
         self._replicas = replicas
@@ -44,6 +53,28 @@ class Readiness:
     def reason(self) -> str:
         """Return why the node does not serve clients; "" when it does."""
         return next((check.reason for check in self.checks() if check.reason), "")
+
+    def startup_reason(self) -> str:
+        """Return why the node's start is not complete, so that no other node should stop yet. Once that is "", it stays
+        so: a later lag must not make a supervisor restart the node.
+        """
+        reason = "" if self._has_started else self.reason or self._in_sync()
+        self._has_started = not reason
+        return reason
+
+    def _in_sync(self) -> str:
+        node_id = self._driver.node_id
+        lagging = [
+            (topic.name, number)
+            for topic, number, partition in self._metadata.image.partitions()
+            if node_id not in partition.isr
+            and node_id in partition.replicas
+            and node_id not in partition.adding
+            and partition.leader != NO_LEADER
+        ]
+        if not lagging:
+            return ""
+        return f"replicas that are not in sync yet: {len(lagging)}, including {lagging[0][0]}-{lagging[0][1]}"
 
     def checks(self) -> list[ReadinessCheck]:
         """Return all checks; one that explains others comes first."""

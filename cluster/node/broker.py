@@ -22,6 +22,7 @@ from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
+from ottla.cluster.failover.stop_permission import StopPermission
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
@@ -254,6 +255,7 @@ class Broker:
             # The same value as in `BrokerLeases`: the lease that a new controller grants to its predecessor.
             suspect_ms=config.broker_heartbeat_interval_ms,
         )
+        self.stop_permission = StopPermission(self.lease)
         self.advertised_metadata = AdvertisedMetadata(self.node_id, self.lease, self.metadata, self.clock)
         self.leader_liveness = LeaderLiveness(self.metadata, self.links)
         self.recently_fenced = RecentlyFenced(self.clock)
@@ -274,7 +276,7 @@ class Broker:
         self.partitions = ServedPartitions(
             self.node_id, self.metadata, self.lease, self.replicas, self.follower.pending_logs, self.authorizer
         )
-        self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location)
+        self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location, self.metadata)
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease)
         self.housekeeping = Housekeeping(
             self.replicas,

@@ -8,7 +8,7 @@ from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_calls, guarded_pages
-from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage
+from ottla.cluster.listeners.http.health import LivePage, ReadyPage, ReadyStatePage, StartingPage, StartupPage
 from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.logins import HttpLogins
 from ottla.cluster.listeners.http.origins import AllowedOrigins
@@ -43,7 +43,11 @@ class HttpEndpoints:
         self._logins = HttpLogins(security)
         self._hides_reasons = bool(config.authorizer_class_name) or any(it.requires_login for it in security.values())
         starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
-        self._pages: dict[str, HttpPage] = {"/livez": LivePage(), "/readyz": starting}
+        self._pages: dict[str, HttpPage] = {
+            "/livez": LivePage(),
+            "/readyz": starting,
+            "/startupz": StartupPage(None, hides_reason=self._hides_reasons),
+        }
         self._calls = ConnectCalls()
         self.console = NodeConsole(config, node_security)
 
@@ -71,6 +75,7 @@ class HttpEndpoints:
         metrics = NodeMetrics(node, self._config.metrics_names)
         pages: dict[str, HttpPage] = {
             "/readyz": ReadyStatePage(broker.readiness) if self._hides_reasons else ReadyPage(broker.readiness),
+            "/startupz": StartupPage(broker.readiness, hides_reason=self._hides_reasons),
             "/metrics": MetricsPage(metrics),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),

@@ -78,7 +78,7 @@ class Node:
         """The broker behind the listeners, once the data directory is open."""
         self._access: NodeAccess | None = None
         self._request_memory = RequestMemory(memory_limit())
-        self._stop_asked = asyncio.Event()
+        self._signalled, self._stop_asked = asyncio.Event(), asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
 
@@ -177,8 +177,27 @@ class Node:
         await self._stop_asked.wait()
         await watch.console.end_console_requests()
 
+    def stop_on_signal(self) -> bool:
+        """Stop once the controller allows it; at the second call, stop without that. Returns False if the controlled
+        shutdown has already begun.
+        """
+        if self._stop_asked.is_set():
+            return False
+        if self._signalled.is_set() or not self._config.safe_stop_timeout_ms:
+            self.stop()
+        self._signalled.set()
+        return True
+
+    async def _stop_when_safe(self, broker: Broker) -> None:
+        await self._signalled.wait()
+        if not self._stop_asked.is_set():
+            await broker.stop_permission.wait(self._config.safe_stop_timeout_ms / 1000)
+            self.stop()
+
     def stop(self) -> None:
         """Request a controlled shutdown."""
+        if self._stop_asked.is_set():
+            return
         self._stop_asked.set()
         max_wait_s = self._config.controlled_shutdown_timeout_ms / 1000 + LINGER_S
         asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
@@ -203,6 +222,7 @@ class Node:
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
             beside = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
+                tasks.create_task(self._stop_when_safe(broker)),
                 tasks.create_task(self._stop_when_asked(broker, life, node_listeners)),
                 *(tasks.create_task(self._open(broker, kafka, services)) for kafka in node_listeners.kafka),
             ]

@@ -72,13 +72,9 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
             loop.add_signal_handler(signal.SIGHUP, node.security.reload_soon, sources)
 
         def stop() -> None:
-            for number in (signal.SIGTERM, signal.SIGINT):
-                loop.add_signal_handler(number, stop_now)
             process.is_stopping = True
-            node.stop()
-
-        def stop_now() -> None:
-            os._exit(1)
+            if not node.stop_on_signal():
+                os._exit(1)
 
         for number in (signal.SIGTERM, signal.SIGINT):
             loop.add_signal_handler(number, stop)

@@ -4,6 +4,7 @@ import random
 from collections.abc import Mapping
 from uuid import UUID
 
+import ottla
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata import records
@@ -56,4 +57,5 @@ class Incarnation:
             clean_shutdown=self._directory.was_clean,
             min_metadata_level=records.MIN_METADATA_LEVEL,
             max_metadata_level=records.LATEST_METADATA_LEVEL,
+            version=ottla.__version__,
         )

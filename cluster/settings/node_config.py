@@ -148,6 +148,14 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "deletion and 15000 for compaction.",
         ),
     ] = 30_000
+    safe_stop_timeout_ms: Annotated[
+        int,
+        Meta(
+            ge=0,
+            description="How long a node keeps serving after SIGTERM while a partition or the metadata quorum cannot "
+            "spare it. Give the process 30 s more before it is killed. 0: it does not wait.",
+        ),
+    ] = 60_000
     controlled_shutdown_timeout_ms: Annotated[
         int, Meta(ge=0, description="How long a stopping broker waits for its leaderships to move.")
     ] = 10_000

@@ -17,14 +17,16 @@ from ottla.kraft.metadata.errors import (
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
-from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced
+from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced, StopChecked
 from ottla.kraft.metadata.requests import (
     BrokerHeartbeat,
+    CheckSafeToStop,
     FenceBroker,
     RegisterBrokerRequest,
     SettleBroker,
     UnregisterBrokerRequest,
 )
+from ottla.kraft.metadata.safe_stop import stop_obstacle
 
 # The maximum number of topics that a refusal names.
 NAMED = 3
@@ -90,6 +92,7 @@ def _record(request: RegisterBrokerRequest, broker_epoch: int) -> RegisterBroker
         min_metadata_level=request.min_metadata_level,
         max_metadata_level=request.max_metadata_level,
         directory_starts=request.directory_starts,
+        version=request.version,
     )
 
 
@@ -138,16 +141,18 @@ def _fsyncs(draft: Draft, topic_id: UUID) -> bool:
     return bool(topic_value(config_layers, "flush.policy") == "sync")
 
 
-def heartbeat(draft: Draft, request: BrokerHeartbeat, brokers_applied: int) -> ControllerResult:
+def heartbeat(
+    draft: Draft, request: BrokerHeartbeat, brokers_applied: int, voters: Collection[int], staying: Collection[int]
+) -> ControllerResult:
     """Process a heartbeat. The broker is unfenced once it has applied its own registration, and may stop once all
     brokers know that its leaderships have moved.
 
-    brokers_applied: the metadata offset that all live brokers have applied. Raises BrokerNotRegisteredError,
-    StaleBrokerEpochError.
+    brokers_applied: the metadata offset that all live brokers have applied. staying: the live brokers that have not
+    asked to stop. Raises BrokerNotRegisteredError, StaleBrokerEpochError.
     """
     broker = draft.caller(request.node_id, request.broker_epoch)
     caught_up = request.metadata_offset >= broker.broker_epoch
-    may_stop = False
+    may_stop, obstacle = False, ""
     if request.wants_shutdown:
         may_stop = _shut_down(draft, broker, brokers_applied)
     elif broker.fenced:
@@ -156,12 +161,53 @@ def heartbeat(draft: Draft, request: BrokerHeartbeat, brokers_applied: int) -> C
     elif request.wants_fence:
         draft.emit(_change(broker, fenced=True))
         settle_some(draft, broker.node_id)
+    if request.asks_to_stop:
+        obstacle = _permit_stop(draft, draft.known_broker(request.node_id), voters, staying)
     now = draft.known_broker(request.node_id)
     return draft.result(
         HeartbeatReply(
-            fenced=now.fenced, caught_up=caught_up, in_controlled_shutdown=now.in_controlled_shutdown, may_stop=may_stop
+            fenced=now.fenced,
+            caught_up=caught_up,
+            in_controlled_shutdown=now.in_controlled_shutdown,
+            may_stop=may_stop,
+            stop_obstacle=obstacle,
         )
     )
+
+
+def _permit_stop(draft: Draft, broker: BrokerRegistration, voters: Collection[int], staying: Collection[int]) -> str:
+    """Let a broker stop, or return what it must wait for. A cluster that stops as a whole waits for nothing.
+
+    The permission is the beginning of the controlled shutdown. That is in the log, so the next controller knows it.
+    """
+    if broker.in_controlled_shutdown or all(node_id == broker.node_id for node_id in staying):
+        return ""
+    obstacle = stop_obstacle(draft, broker.node_id, voters)
+    if not obstacle and not broker.fenced:
+        _begin_shutdown(draft, broker)
+    return obstacle
+
+
+def check_safe_to_stop(draft: Draft, request: CheckSafeToStop, voters: Collection[int]) -> ControllerResult:
+    """Return what a node would wait for if it were the only one that is asked to stop. Raises
+    BrokerNotRegisteredError.
+    """
+    _registered_broker(draft, request.node_id)
+    return draft.result(StopChecked(obstacle=stop_obstacle(draft, request.node_id, voters)))
+
+
+def _registered_broker(draft: Draft, node_id: int) -> BrokerRegistration:
+    broker = draft.delta.broker(node_id)
+    if broker is None:
+        raise BrokerNotRegisteredError(
+            f"there is no broker {node_id} in the cluster; `ottla cluster describe` lists the brokers"
+        )
+    return broker
+
+
+def _begin_shutdown(draft: Draft, broker: BrokerRegistration) -> None:
+    draft.emit(_change(broker, shutdown_offset=draft.next_offset))
+    settle_some(draft, broker.node_id)
 
 
 def _shut_down(draft: Draft, broker: BrokerRegistration, brokers_applied: int) -> bool:
@@ -171,8 +217,7 @@ def _shut_down(draft: Draft, broker: BrokerRegistration, brokers_applied: int) -
     if broker.fenced:
         return True
     if not broker.in_controlled_shutdown:
-        draft.emit(_change(broker, shutdown_offset=draft.next_offset))
-        settle_some(draft, broker.node_id)
+        _begin_shutdown(draft, broker)
         return False
     if brokers_applied < broker.shutdown_offset or _in_an_isr(draft, broker.node_id):
         return False
@@ -252,11 +297,7 @@ def unregister(draft: Draft, request: UnregisterBrokerRequest, voters: Collectio
     partition.
     """
     node_id = request.node_id
-    broker = draft.delta.broker(node_id)
-    if broker is None:
-        raise BrokerNotRegisteredError(
-            f"there is no broker {node_id} in the cluster; `ottla cluster describe` lists the brokers"
-        )
+    broker = _registered_broker(draft, node_id)
     if not broker.fenced:
         raise InvalidRequestError(
             f"broker {node_id} is alive: stop it first; a dead broker counts as alive until its session has expired"

@@ -78,19 +78,22 @@ class Controller:
         next_offset: int,
         brokers_applied: int = INT64_MAX,
         voters: Collection[int] = (),
+        staying: Collection[int] = (),
     ) -> ControllerResult:
         """Handle a request.
 
         next_offset: the log offset that the records will get (it becomes the broker epoch of a registration).
         brokers_applied: the offset that every unfenced broker has applied (BrokerLeases.lowest_offset). voters: those
-        of the metadata quorum. Raises MetadataError (errors.py) when the request as a whole is refused; there are no
-        records then.
+        of the metadata quorum. staying: the live brokers that have not asked to stop. Raises MetadataError (errors.py)
+        when the request as a whole is refused; there are no records then.
         """
         if not image.cluster_id and not isinstance(request, q.Bootstrap):
             raise NotControllerError("the cluster has no id yet: its first controller is starting")
         draft = Draft(image, self._rng, self._static, next_offset)
         if isinstance(request, q.BrokerHeartbeat):
-            return brokers.heartbeat(draft, request, brokers_applied)
+            return brokers.heartbeat(draft, request, brokers_applied, voters, staying)
+        if isinstance(request, q.CheckSafeToStop):
+            return brokers.check_safe_to_stop(draft, request, voters)
         if isinstance(request, q.UnregisterBrokerRequest):
             return brokers.unregister(draft, request, voters)
         if isinstance(request, q.AlterUserScramCredentials):

@@ -65,6 +65,7 @@ class BrokerRegistration(Struct, frozen=True, kw_only=True):
     min_metadata_level: int = 1
     max_metadata_level: int = 1
     directory_starts: int = 0
+    version: str = ""
 
     @property
     def in_controlled_shutdown(self) -> bool:
@@ -259,6 +260,7 @@ def _broker_records(image: MetadataImage) -> Iterator[Record]:
             min_metadata_level=broker.min_metadata_level,
             max_metadata_level=broker.max_metadata_level,
             directory_starts=broker.directory_starts,
+            version=broker.version,
         )
 
 

@@ -103,7 +103,8 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
 
     broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data directory;
     if it differs from before, the broker has lost the records that it had acknowledged. directory_starts: how often a
-    node has started on that directory, 0 if unknown; if it has not grown, the directory is an older copy.
+    node has started on that directory, 0 if unknown; if it has not grown, the directory is an older copy. version: the
+    broker's release of Ottla, empty if unknown.
     """
 
     node_id: int
@@ -117,6 +118,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     min_metadata_level: int = 1
     max_metadata_level: int = 1
     directory_starts: int = 0
+    version: str = ""
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):

@@ -42,7 +42,8 @@ class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
     """Reply to BrokerHeartbeat.
 
     may_stop: its leaderships have moved and the other brokers know it; the process may end. median_ms, clocks_off_ms,
-    alone: as in broker_clocks.Comparison. full: brokers whose disks accept no records.
+    alone: as in broker_clocks.Comparison. full: brokers whose disks accept no records. stop_obstacle: what a broker
+    that asks to stop must wait for.
     """
 
     fenced: bool
@@ -53,6 +54,13 @@ class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
     clocks_off_ms: Mapping[int, int] = {}
     alone: bool = False
     full: tuple[int, ...] = ()
+    stop_obstacle: str = ""
+
+
+class StopChecked(_Reply, frozen=True, tag="stop_checked"):
+    """Reply to CheckSafeToStop. obstacle: what the node would wait for; "" if it could stop."""
+
+    obstacle: str = ""
 
 
 class CreatedTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -210,4 +218,5 @@ Reply = (
     | ProducerIdBlock
     | MetadataLevelUpdated
     | LeadersRebalanced
+    | StopChecked
 )

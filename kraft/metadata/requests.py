@@ -22,7 +22,8 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
 
     cluster_id: that of its data directory, empty for a new folder. incarnation: random for each start of the process.
     directory_id: random for each data directory. clean_shutdown: whether the last process on this folder ended with
-    everything flushed. directory_starts: how often a node has started on this folder, 0 if unknown.
+    everything flushed. directory_starts: how often a node has started on this folder, 0 if unknown. version: its
+    release of Ottla.
     """
 
     node_id: int
@@ -35,13 +36,14 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     directory_id: UUID = NIL_ID
     clean_shutdown: bool = True
     directory_starts: int = 0
+    version: str = ""
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     """Renews a broker's lease. Reply: HeartbeatReply.
 
     metadata_offset: the offset up to which it has applied the metadata. full: its disk accepts no records. wall_ms:
-    its wall clock, in ms since the epoch.
+    its wall clock, in ms since the epoch. asks_to_stop: it serves until a reply has no `stop_obstacle`.
     """
 
     node_id: int
@@ -51,6 +53,13 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     wants_shutdown: bool = False
     full: bool = False
     wall_ms: int = -1
+    asks_to_stop: bool = False
+
+
+class CheckSafeToStop(_Request, frozen=True, tag="check_safe_to_stop"):
+    """Asks whether a node could stop now, and changes nothing. Reply: StopChecked."""
+
+    node_id: int
 
 
 class UnregisterBrokerRequest(_Request, frozen=True, tag="unregister"):
@@ -321,6 +330,7 @@ ControllerRequest = (
     | AllocateProducerIds
     | UpdateMetadataLevel
     | ReadIndex
+    | CheckSafeToStop
 )
 InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | MoveLeadersOff | RecoverPartitions | Bootstrap
 Request = ControllerRequest | InternalRequest

@@ -1,4 +1,4 @@
-"""Recommends commands after nodes were added. Pure."""
+"""Recommends commands after nodes were added or upgraded. Pure."""
 
 from collections.abc import Iterable, Mapping
 
@@ -27,3 +27,12 @@ def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int
             f"{factor} --wait` adds them."
         )
     return advice
+
+
+def level_advice(level: int, supported: Iterable[int]) -> list[str]:
+    """Recommend a higher metadata level if all brokers support it. supported: the highest level of each broker."""
+    possible = min(supported, default=0)
+    if possible <= level:
+        return []
+    command = f"`ottla cluster raise-level {possible}`"
+    return [f"All nodes support the metadata level {possible}. If you will not return to the last release: {command}"]

@@ -1,11 +1,14 @@
 """`ottla cluster check`: checks a cluster, for scripts and people."""
 
+import asyncio
 from typing import Annotated
 
 import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+
+POLL_S = 0.5
 
 
 def check(
@@ -18,6 +21,12 @@ def check(
             metavar="N", help="The expected number of nodes. Use it while nodes are still joining a new cluster."
         ),
     ] = 1,
+    safe_to_stop: Annotated[
+        int | None,
+        typer.Option(
+            metavar="NODE", help="Check instead that no partition and no quorum needs this node. Nothing is stopped."
+        ),
+    ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
@@ -27,6 +36,13 @@ def check(
     from ottla.client.cluster_check import check_cluster
 
     wait_s = common.duration_s(wait)
+    if safe_to_stop is not None:
+        if nodes != 1:
+            raise typer.BadParameter("it does not apply to --safe-to-stop: run a check for each", param_hint="--nodes")
+        obstacle = common.ask(_stop_obstacle(bootstrap, safe_to_stop, wait_s))
+        verdict = f"must not stop yet: {obstacle}" if obstacle else "can stop"
+        common.report(json, {"ok": not obstacle, "obstacle": obstacle}, f"node {safe_to_stop} {verdict}")
+        raise typer.Exit(1 if obstacle else 0)
     found = common.ask(check_cluster(bootstrap, wait_s, nodes))
     if json:
         common.print_json({"ok": not found.problems, **found._asdict()})
@@ -42,3 +58,16 @@ def check(
         echo(f"ottla: {warning}", err=True)
     if found.problems:
         raise typer.Exit(1)
+
+
+async def _stop_obstacle(bootstrap: str, node_id: int, wait_s: float) -> str:
+    from ottla.client.admin import Admin
+
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + wait_s
+    async with Admin(bootstrap) as admin:
+        while True:
+            obstacle = await admin.stop_obstacle(node_id)
+            if not obstacle or loop.time() >= deadline_s:
+                return obstacle
+            await asyncio.sleep(POLL_S)

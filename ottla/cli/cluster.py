@@ -44,6 +44,8 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
             "broker_epoch": each.broker_epoch,
             "clock_off_ms": each.clock_off_ms,
             "disk_full": each.disk_full,
+            "version": each.version,
+            "max_metadata_level": each.max_metadata_level,
         }
         for each in found.brokers
     ]
@@ -72,9 +74,16 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
         f"unclean elections {found.unclean_leader_elections}"
     )
     common.print_table(
-        ["NODE", "ADDRESS", "RACK", "STATE", "EPOCH"],
+        ["NODE", "ADDRESS", "RACK", "STATE", "EPOCH", "VERSION"],
         [
-            (each["node_id"], each["address"], each["rack"] or "-", each["state"], each["broker_epoch"])
+            (
+                each["node_id"],
+                each["address"],
+                each["rack"] or "-",
+                each["state"],
+                each["broker_epoch"],
+                each["version"] or "-",
+            )
             for each in brokers
         ],
     )
@@ -94,7 +103,7 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
 
 async def _advice(admin: "Admin", found: Any) -> list[str]:
     """Return no recommendations if the cluster has other problems or does not respond in time."""
-    from ottla.cli.advice import growth_advice
+    from ottla.cli.advice import growth_advice, level_advice
     from ottla.v1 import admin_pb2
 
     if found.controller_id < 0 or found.stale:
@@ -106,7 +115,7 @@ async def _advice(admin: "Admin", found: Any) -> list[str]:
             topics = await admin.topics()
     except (TimeoutError, OttlaError):
         return []
-    return growth_advice(
+    return level_advice(found.metadata_level, [broker.max_metadata_level for broker in found.brokers]) + growth_advice(
         sum(not each.fenced for each in found.brokers),
         configs,
         [len(set(one.replicas) - set(one.removing_replicas)) for topic in topics for one in topic.partitions],

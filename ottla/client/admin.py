@@ -285,6 +285,11 @@ class Admin(GroupAdmin):
         )
         return reply.leader_id
 
+    async def stop_obstacle(self, node_id: int) -> str:
+        """Return what a node would wait for after SIGTERM; "" if the cluster can spare it now."""
+        request = pb.CheckSafeToStopRequest(node_id=node_id)
+        return (await self._ask(lambda stub, timeout: stub.CheckSafeToStop(request, timeout=timeout))).obstacle
+
     async def update_metadata_level(self, level: int) -> int:
         """Raise the metadata level, which cannot be undone. Returns the level."""
         request = pb.UpdateMetadataLevelRequest(level=level)

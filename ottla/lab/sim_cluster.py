@@ -133,8 +133,10 @@ class SimNode:
             self._world.stream(f"disk {self.node_id} after life {self.lives}"), sync_seconds=self._world.sync_seconds
         )
 
-    async def leave(self) -> None:
+    async def leave(self, safe_stop_timeout_s: float = 0) -> None:
         """Shut the node down in a controlled way. Kill it when that takes too long."""
+        if safe_stop_timeout_s and self.broker is not None and self._network is not None:
+            await asyncio.wait([self._network.spawn(self.broker.stop_permission.wait(safe_stop_timeout_s))])
         if self.broker is not None:
             assert self.life is not None
             self.life.stop()

@@ -158,6 +158,7 @@ def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, 
         "controller.quorum.voters": voters(base_port, nodes),
         "listeners": listeners,
         "log.dir": str(node.folder / f"node{node.node_id}"),
+        "safe.stop.timeout.ms": 0,
         **safe_defaults(nodes),
         **settings,
     }

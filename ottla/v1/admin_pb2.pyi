@@ -261,6 +261,8 @@ class Broker(_message.Message):
     DISK_FULL_FIELD_NUMBER: _builtins.int
     KAFKA_ADDRESS_FIELD_NUMBER: _builtins.int
     HTTP_ADDRESS_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
+    MAX_METADATA_LEVEL_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     host: _builtins.str
     """The address that the client's listener advertises."""
@@ -279,6 +281,10 @@ class Broker(_message.Message):
     """
     http_address: _builtins.str
     """host:port of its HTTP listener, which is chosen in the same way. Empty if it has none."""
+    version: _builtins.str
+    """The release of Ottla that it runs, or last ran. Empty if that release does not report it."""
+    max_metadata_level: _builtins.int
+    """The highest metadata level that this release supports."""
     def __init__(
         self,
         *,
@@ -293,10 +299,12 @@ class Broker(_message.Message):
         disk_full: _builtins.bool = ...,
         kafka_address: _builtins.str = ...,
         http_address: _builtins.str = ...,
+        version: _builtins.str = ...,
+        max_metadata_level: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "node_id", b"node_id", "port", b"port", "rack", b"rack"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "max_metadata_level", b"max_metadata_level", "node_id", b"node_id", "port", b"port", "rack", b"rack", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -2191,6 +2199,45 @@ class TransferLeadershipResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___TransferLeadershipResponse: _TypeAlias = TransferLeadershipResponse  # noqa: Y015
+
+@_typing.final
+class CheckSafeToStopRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NODE_ID_FIELD_NUMBER: _builtins.int
+    node_id: _builtins.int
+    def __init__(
+        self,
+        *,
+        node_id: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["node_id", b"node_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckSafeToStopRequest: _TypeAlias = CheckSafeToStopRequest  # noqa: Y015
+
+@_typing.final
+class CheckSafeToStopResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    obstacle: _builtins.str
+    """What the node would wait for after SIGTERM. Empty if it could stop."""
+    def __init__(
+        self,
+        *,
+        obstacle: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["obstacle", b"obstacle"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CheckSafeToStopResponse: _TypeAlias = CheckSafeToStopResponse  # noqa: Y015
 
 @_typing.final
 class UpdateMetadataLevelRequest(_message.Message):

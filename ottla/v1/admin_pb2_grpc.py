@@ -151,6 +151,11 @@ class AdminServiceStub:
                 request_serializer=ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelResponse.FromString,
                 _registered_method=True)
+        self.CheckSafeToStop = channel.unary_unary(
+                '/ottla.v1.AdminService/CheckSafeToStop',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.FromString,
+                _registered_method=True)
         self.DescribeAcls = channel.unary_unary(
                 '/ottla.v1.AdminService/DescribeAcls',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeAclsRequest.SerializeToString,
@@ -328,6 +333,13 @@ class AdminServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def CheckSafeToStop(self, request, context):
+        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DescribeAcls(self, request, context):
         """These four fail with SECURITY_DISABLED on a node without an authorizer.
         """
@@ -483,6 +495,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.UpdateMetadataLevel,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelResponse.SerializeToString,
+            ),
+            'CheckSafeToStop': grpc.unary_unary_rpc_method_handler(
+                    servicer.CheckSafeToStop,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.SerializeToString,
             ),
             'DescribeAcls': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeAcls,
@@ -1138,6 +1155,33 @@ class AdminService:
             '/ottla.v1.AdminService/UpdateMetadataLevel',
             ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.UpdateMetadataLevelResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CheckSafeToStop(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/CheckSafeToStop',
+            ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.FromString,
             options,
             channel_credentials,
             insecure,

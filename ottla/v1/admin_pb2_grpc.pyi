@@ -60,6 +60,8 @@ class AdminServiceStub:
     RemoveVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.RemoveVoterRequest, _admin_pb2.RemoveVoterResponse]
     TransferLeadership: _grpc.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]
     UpdateMetadataLevel: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]
+    CheckSafeToStop: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]
+    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]
@@ -101,6 +103,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     RemoveVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.RemoveVoterRequest, _admin_pb2.RemoveVoterResponse]  # type: ignore[assignment]
     TransferLeadership: _aio.UnaryUnaryMultiCallable[_admin_pb2.TransferLeadershipRequest, _admin_pb2.TransferLeadershipResponse]  # type: ignore[assignment]
     UpdateMetadataLevel: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]  # type: ignore[assignment]
+    CheckSafeToStop: _aio.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]  # type: ignore[assignment]
+    """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]  # type: ignore[assignment]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]  # type: ignore[assignment]
@@ -277,6 +281,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.UpdateMetadataLevelRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.UpdateMetadataLevelResponse, _abc.Awaitable[_admin_pb2.UpdateMetadataLevelResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def CheckSafeToStop(
+        self,
+        request: _admin_pb2.CheckSafeToStopRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.CheckSafeToStopResponse, _abc.Awaitable[_admin_pb2.CheckSafeToStopResponse]]:
+        """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
 
     @_abc_1.abstractmethod
     def DescribeAcls(

@@ -242,6 +242,11 @@ class GrpcAdmin(GrpcAccess):
         leader = await or_abort(self._quorum.transfer(request.node_id), context)
         return pb.TransferLeadershipResponse(leader_id=leader)
 
+    async def CheckSafeToStop(self, request: pb.CheckSafeToStopRequest, context: Context) -> pb.CheckSafeToStopResponse:
+        """Return what a node would wait for before it stops."""
+        reply = await self._change(requests.CheckSafeToStop(node_id=request.node_id), replies.StopChecked, context)
+        return pb.CheckSafeToStopResponse(obstacle=reply.obstacle)
+
     async def UpdateMetadataLevel(
         self, request: pb.UpdateMetadataLevelRequest, context: Context
     ) -> pb.UpdateMetadataLevelResponse:

@@ -38,6 +38,8 @@ def brokers(image: MetadataImage, listener: str, advertised_metadata: Advertised
                 host=host,
                 port=port,
                 rack=broker.rack,
+                version=broker.version,
+                max_metadata_level=broker.max_metadata_level,
                 fenced=broker.fenced,
                 in_controlled_shutdown=broker.in_controlled_shutdown,
                 broker_epoch=broker.broker_epoch,

@@ -1,7 +1,9 @@
-"""/livez and /readyz, the health checks for load balancers, containers and people."""
+"""/livez, /readyz and /startupz, the health checks for load balancers, containers and people."""
 
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, json
+
+STARTING = "the node is starting and checks its logs"
 
 
 class LivePage:
@@ -17,9 +19,23 @@ class StartingPage:
 
     async def get(self, _request: HttpRequest, /) -> HttpResponse:
         """Return 503 with the reason."""
-        reason = "the node is starting and checks its logs"
-        checks = {"opened": {"ok": False, "reason": reason}}
-        return json(503, {"ready": False, "reason": reason, "checks": checks})
+        checks = {"opened": {"ok": False, "reason": STARTING}}
+        return json(503, {"ready": False, "reason": STARTING, "checks": checks})
+
+
+class StartupPage:
+    """Reports whether the node has caught up since its start, for the next step of a rolling restart."""
+
+    def __init__(self, readiness: Readiness | None, *, hides_reason: bool) -> None:
+        """readiness: None while the broker starts. hides_reason: see `ReadyStatePage`."""
+        self._readiness = readiness
+        self._hides_reason = hides_reason
+
+    async def get(self, _request: HttpRequest, /) -> HttpResponse:
+        """Return 200 or 503."""
+        reason = STARTING if self._readiness is None else self._readiness.startup_reason()
+        details = {} if self._hides_reason else {"reason": reason}
+        return json(503 if reason else 200, {"started": not reason, **details})
 
 
 class ReadyStatePage:

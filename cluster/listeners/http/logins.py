@@ -13,7 +13,7 @@ from ottla.cluster.security.tls.tls_transport import client_certificate
 if TYPE_CHECKING:
     from ottla.cluster.listeners.http.peer import HttpPeer
 
-OPEN_PATHS = ("/livez", "/readyz")
+OPEN_PATHS = ("/livez", "/readyz", "/startupz")
 
 
 class HttpLogins:

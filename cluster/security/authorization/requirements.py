@@ -140,6 +140,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "AlterPartitionReassignments": _ALTER_CLUSTER,
     "ListPartitionReassignments": _DESCRIBE_CLUSTER,
     "DescribeQuorum": _DESCRIBE_CLUSTER,
+    "CheckSafeToStop": _DESCRIBE_CLUSTER,
     "UnregisterBroker": _ALTER_CLUSTER,
     "AddVoter": _ALTER_CLUSTER,
     "RemoveVoter": _ALTER_CLUSTER,
@@ -172,4 +173,5 @@ REQUIRED: Mapping[str, Requirement] = {
     "SaslAuthenticate": FREE,
     "/livez": FREE,
     "/readyz": FREE,
+    "/startupz": FREE,
 }

@@ -40,12 +40,14 @@ class BrokerLeases:
         self._heard_ms: dict[int, int] = {}
         self._deadlines: dict[int, int] = {}
         self._offsets: dict[int, int] = {}
+        self._stopping: set[int] = set()
 
     def take_over(self, image: MetadataImage, now_ms: int, suspects: Iterable[int] = ()) -> None:
         """Start as a new controller: every unfenced broker gets a full lease, and suspects (the last controller) a
         short one.
         """
         self._offsets.clear()
+        self._stopping.clear()
         self._deadlines = {
             node_id: now_ms + self._session_ms for node_id, broker in image.brokers.items() if not broker.fenced
         }
@@ -53,13 +55,18 @@ class BrokerLeases:
         for node_id in suspects:
             self.suspect(node_id, now_ms)
 
-    def touch(self, node_id: int, now_ms: int, metadata_offset: int = -1) -> None:
+    def touch(self, node_id: int, now_ms: int, metadata_offset: int = -1, *, stops: bool = False) -> None:
         """Renew a broker's lease after a valid heartbeat. metadata_offset: the offset up to which it has applied the
-        metadata.
+        metadata. stops: it has asked to stop.
         """
+        (self._stopping.add if stops else self._stopping.discard)(node_id)
         self._deadlines[node_id] = now_ms + self._session_ms
         self._heard_ms[node_id] = now_ms
         self._offsets[node_id] = max(metadata_offset, self._offsets.get(node_id, -1))
+
+    def staying(self) -> frozenset[int]:
+        """Return the brokers that have a lease, fenced or not, and have not asked to stop."""
+        return frozenset(self._deadlines.keys() - self._stopping)
 
     def suspect(self, node_id: int, now_ms: int) -> None:
         """Shorten the lease of a broker that may be dead. This never extends a lease; brokers without one are not

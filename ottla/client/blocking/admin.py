@@ -50,6 +50,7 @@ class Admin:
     add_voter = blocking(AsyncAdmin.add_voter)
     remove_voter = blocking(AsyncAdmin.remove_voter)
     transfer_quorum_leadership = blocking(AsyncAdmin.transfer_quorum_leadership)
+    stop_obstacle = blocking(AsyncAdmin.stop_obstacle)
     update_metadata_level = blocking(AsyncAdmin.update_metadata_level)
     acls = blocking(AsyncAdmin.acls)
     create_acls = blocking(AsyncAdmin.create_acls)
