@@ -148,6 +148,8 @@ class QuorumController:
         """Returns the partitions led by a broker that receive records, as far as this node knows. They get a new leader
         before all others.
         """
+        self.bootstrap = Bootstrap()
+        """The first request in a new cluster."""
         self._node_id = driver.node_id
         self._controller = controller
         self._leases = leases
@@ -258,7 +260,7 @@ class QuorumController:
         self._unsettled = set(self._metadata.image.brokers)
         self._settling.clear()
         if not self._metadata.image.cluster_id:
-            await self._handle(Bootstrap())
+            await self._handle(self.bootstrap)
             log.info("cluster formed", cluster_id=self._metadata.image.cluster_id)
         log.info("controller is active", node=self._node_id, offset=self._metadata.image.offset)
 

@@ -8,6 +8,7 @@ from zlib import crc32
 
 import msgspec
 
+from ottla import formats
 from ottla.kraft.raft.membership import Membership
 from ottla.kraft.raft.messages import SnapshotMeta
 from ottla.storage import checkpoint
@@ -50,13 +51,12 @@ class SnapshotFile:
     """A complete snapshot, open for reading."""
 
     def __init__(self, disk: Disk, path: str) -> None:
-        """Raises UnreadableFileError when the header is damaged or bytes are missing, and OSError."""
+        """Raises UnreadableFileError when the header is damaged or bytes are missing, UnknownFormatError, OSError."""
         self.path = path
         self._file: DiskFile = disk.open(path)
         length = int.from_bytes(self._file.read(0, _LENGTH_BYTES), "big")
         version, record = checkpoint.decode(self._file.read(_LENGTH_BYTES, length), path)
-        if version != VERSION:
-            raise UnreadableFileError(f"{path} is a snapshot of version {version}, this release reads {VERSION}")
+        formats.SNAPSHOT_HEADER.check(version, path)
         try:
             self.meta = msgspec.msgpack.decode(record, type=SnapshotMeta)
         except msgspec.DecodeError as error:

@@ -13,6 +13,7 @@ from contextlib import contextmanager
 
 import msgspec
 
+from ottla import formats
 from ottla.kraft import snapshot_file, synced_end
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored
@@ -325,9 +326,9 @@ def _batch(entry: Entry) -> bytes:
 async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
     """Return the folder's id, and write it first if there is none. Raises UnreadableFileError, OSError."""
     path = f"{folder}/{ID_FILE}"
-    found = checkpoint.read(disk, path)
+    found = checkpoint.read_known(disk, path, formats.IDENTITY_FILE)
     if found is not None:
-        return found[1]
+        return found
     if new_id:
         await checkpoint.write(disk, path, new_id, ID_VERSION)
     return new_id
@@ -336,12 +337,9 @@ async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
 def _read_hard_state(disk: Disk, folder: str) -> HardState:
     """Read term and vote. Raises UnreadableFileError: a lost vote is never guessed (bug R1)."""
     path = f"{folder}/{HARD_STATE_FILE}"
-    found = checkpoint.read(disk, path)
-    if found is None:
+    payload = checkpoint.read_known(disk, path, formats.QUORUM_STATE)
+    if payload is None:
         return HardState()
-    version, payload = found
-    if version != HARD_STATE_VERSION:
-        raise UnreadableFileError(f"{path} has version {version}; this release reads {HARD_STATE_VERSION}")
     try:
         return msgspec.msgpack.decode(payload, type=HardState)
     except msgspec.DecodeError as error:

@@ -8,6 +8,7 @@ from struct import Struct
 
 from crc32c import crc32c
 
+from ottla.formats import Format
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
@@ -47,6 +48,15 @@ def read(disk: Disk, path: str) -> tuple[int, bytes] | None:
     except OSError as error:
         raise UnreadableFileError(f"{path} cannot be read: {error}") from error
     return decode(data, path)
+
+
+def read_known(disk: Disk, path: str, kind: Format) -> bytes | None:
+    """Return the payload of a file, or None if it does not exist. Raises UnreadableFileError, UnknownFormatError."""
+    content = read(disk, path)
+    if content is None:
+        return None
+    kind.check(content[0], path)
+    return content[1]
 
 
 async def write(disk: Disk, path: str, payload: Buffer, version: int) -> None:

@@ -2,12 +2,12 @@
 
 import msgspec
 
+from ottla import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
 
 FILE_NAME = "log.checkpoint"
-VERSION = 1
 
 
 class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
@@ -23,6 +23,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     first_dirty_offset: compaction has processed everything before it.
 
     epochs, producers: leader epochs and producer states as of the recovery point.
+
+    metadata_level: that of the log's formats. The log keeps it after a restart, before the node knows the metadata.
     """
 
     log_start_offset: int
@@ -35,20 +37,18 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     producers: bytes
     last_append_ms: int
     created_ms: int
+    metadata_level: int = 0
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)
 
 
 def load(disk: Disk, folder: str) -> LogCheckpoint | None:
-    """Read the folder's checkpoint, None if there is none. Raises UnreadableFileError."""
+    """Read the folder's checkpoint, None if there is none. Raises UnreadableFileError, UnknownFormatError."""
     path = f"{folder}/{FILE_NAME}"
-    found = checkpoint.read(disk, path)
-    if found is None:
+    payload = checkpoint.read_known(disk, path, formats.LOG_CHECKPOINT)
+    if payload is None:
         return None
-    version, payload = found
-    if version != VERSION:
-        raise UnreadableFileError(f"{path} has version {version}; this release reads {VERSION}")
     try:
         return _decoder.decode(payload)
     except msgspec.DecodeError as error:
@@ -57,4 +57,5 @@ def load(disk: Disk, folder: str) -> LogCheckpoint | None:
 
 async def save(disk: Disk, folder: str, facts: LogCheckpoint) -> None:
     """Replace the folder's checkpoint. Raises OSError."""
-    await checkpoint.write(disk, f"{folder}/{FILE_NAME}", msgspec.msgpack.encode(facts), VERSION)
+    version = formats.LOG_CHECKPOINT.version_at(facts.metadata_level)
+    await checkpoint.write(disk, f"{folder}/{FILE_NAME}", msgspec.msgpack.encode(facts), version)

@@ -57,6 +57,8 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Whether every record is decoded before it is accepted; the header is always checked."""
     producer_id_expiration_ms: int = 24 * HOUR_MS
     """The state of an idempotent producer is deleted when it has appended nothing for this long."""
+    metadata_level: int = 0
+    """The cluster's metadata level, which chooses the formats of the log's files; 0 while it is unknown."""
     flush: Literal["sync", "os"] = "sync"
     """sync: an acknowledged record was fsynced. os: it was passed to the operating system, as in Kafka."""
 

@@ -18,6 +18,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla import formats
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage import checkpoint
@@ -124,7 +125,8 @@ class LogDirectory:
     async def load(self, config_for: Callable[[LogIdentity], LogConfig], *, now_ms: int) -> None:
         """Open every log in the folder, and sync what the last process left unsynced.
 
-        Logs that can't be opened are listed in `failed`. Raises LogOfflineError when that sync fails.
+        Logs that can't be opened are listed in `failed`. Raises LogOfflineError when that sync fails, and
+        UnknownFormatError: such a log is not damaged, and must not be replaced.
         """
         self.loaded_ms = now_ms
         for folder in self.disk.list(""):
@@ -135,6 +137,8 @@ class LogDirectory:
                 identity = self.identity_of(folder) if _LOG_FOLDER.fullmatch(folder) else None
                 if identity is not None:
                     await self._open_log(folder, identity, config_for(identity), now_ms)
+            except formats.UnknownFormatError as error:
+                raise formats.UnknownFormatError(f"the log {folder} is from a newer release: {error}") from None
             except OttlaError as error:
                 self.failed[folder] = error
         await self._flush(list(self.logs.values()))
@@ -146,10 +150,10 @@ class LogDirectory:
         Raises UnreadableFileError.
         """
         path = f"{folder}/{IDENTITY_FILE}"
-        found = checkpoint.read(self.disk, path)
+        found = checkpoint.read_known(self.disk, path, formats.IDENTITY_FILE)
         if found is not None:
             try:
-                return msgspec.json.decode(found[1], type=LogIdentity)
+                return msgspec.json.decode(found, type=LogIdentity)
             except msgspec.DecodeError as error:
                 raise UnreadableFileError(f"{path} is damaged: {error}") from error
         return None
@@ -417,11 +421,11 @@ async def _claim(disk: Disk, node_id: int, cluster_id: str | None) -> NodeMeta:
     """Check the folder's owner, or take ownership of a new folder. Raises DataDirectoryError, UnreadableFileError,
     OSError.
     """
-    found = checkpoint.read(disk, META_FILE)
+    found = checkpoint.read_known(disk, META_FILE, formats.IDENTITY_FILE)
     meta = NodeMeta(node_id, cluster_id)
     if found is not None:
         try:
-            meta = msgspec.json.decode(found[1], type=NodeMeta)
+            meta = msgspec.json.decode(found, type=NodeMeta)
         except msgspec.DecodeError as error:
             raise UnreadableFileError(f"{META_FILE} is damaged: {error}") from error
         if meta.node_id != node_id:

@@ -105,7 +105,7 @@ class LogMaintenance:
             # The side files are written before the data file gets its name: else a crash would reset the append times
             # and lose producer states.
             producers = snapshot_of(old[0])
-            fresh.snapshot = producers.encode() if producers is not None else None
+            fresh.snapshot = producers.encode(log.metadata_level) if producers is not None else None
             _take_times(fresh, old)
             await fresh.save_indexes()
             await save_snapshot(log.disk, fresh)
@@ -172,9 +172,10 @@ def _facts(log: LogState) -> LogCheckpoint:
         position=active.size,
         first_dirty_offset=log.first_dirty_offset,
         epochs=log.epochs.entries(),
-        producers=log.producers.encode(),
+        producers=log.producers.encode(log.metadata_level),
         last_append_ms=active.last_append_ms,
         created_ms=active.created_ms,
+        metadata_level=log.metadata_level,
     )
 
 

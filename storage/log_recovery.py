@@ -131,6 +131,8 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
         producers=producers,
         clock_ms=now_ms,
     )
+    if saved is not None:
+        state.metadata_level = max(state.metadata_level, saved.metadata_level)
     if run.dropped:
         state.roll(now_ms)
     return RecoveredLog(state, saved, run.notes)

@@ -9,7 +9,7 @@ from ottla.storage.batch_scan import DamageError, scan_batches
 from ottla.storage.disk import Disk
 from ottla.storage.errors import LogDamagedError, UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
-from ottla.storage.producers.producer_state import SNAPSHOT_VERSION, ProducerStates
+from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
 
@@ -75,5 +75,5 @@ async def save_snapshot(disk: Disk, segment: Segment) -> None:
     """Write the segment's pending snapshot of producers, if any. Raises OSError."""
     snapshot = segment.snapshot
     if snapshot is not None:
-        await checkpoint.write(disk, segment.side_path("snapshot"), snapshot, SNAPSHOT_VERSION)
+        await checkpoint.write(disk, segment.side_path("snapshot"), snapshot, version=snapshot[1])
         segment.snapshot = None

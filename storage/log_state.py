@@ -50,6 +50,7 @@ class LogState:
         "gaps",
         "log_end_offset",
         "log_start_offset",
+        "metadata_level",
         "offline",
         "producers",
         "segments",
@@ -80,6 +81,7 @@ class LogState:
         """That of the newest segment. It only grows."""
         self.cuts = 0
         """The number of truncations. Only a truncation lowers an offset."""
+        self.metadata_level = config.metadata_level
         self.gaps = config.compacts or segments[-1].name.gaps
         """Whether new segments may have missing offsets. Once set, it stays."""
         self.log_start_offset = log_start_offset
@@ -130,6 +132,7 @@ class LogState:
     def reconfigure(self, config: LogConfig) -> None:
         """Continue with other settings."""
         self.config = config
+        self.metadata_level = max(self.metadata_level, config.metadata_level)
         self.gaps = self.gaps or config.compacts
 
     def set_clock(self, now_ms: int) -> None:
@@ -211,7 +214,7 @@ class LogState:
             raise self.failed("begin a segment of", error) from error
         self.sequence += 1
         if not resets and len(self.producers):
-            segment.snapshot = self.producers.encode()
+            segment.snapshot = self.producers.encode(self.metadata_level)
         self.segments.append(segment)
         return segment
 
@@ -256,7 +259,7 @@ class LogState:
         self.epochs.truncate_from_end(offset)
         self.first_dirty_offset = min(self.first_dirty_offset, offset)
         self.producers = producers
-        self.active.snapshot = producers.encode() if len(producers) else None
+        self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
         self._show()
 
     def advance_log_start(self, offset: int) -> bool:

@@ -37,7 +37,7 @@ class TopicSettings:
                 # Drop entries of deleted topics.
                 self._found.clear()
             where = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
-            log = log_config(where)
+            log = structs.replace(log_config(where), metadata_level=image.metadata_level)
             if takes_copies(topic):
                 log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES)
             found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
@@ -45,6 +45,8 @@ class TopicSettings:
 
     def _forget_changed(self, image: MetadataImage) -> None:
         old, self._image = self._image, image
+        if old.metadata_level != image.metadata_level:
+            self._found.clear()
         if old.configs is image.configs:
             return
         changed = changed_configs(old.configs, image.configs)

@@ -126,7 +126,7 @@ class MetadataFollower:
         if image.term != old.term:
             # Voters that are restored from a copy lack the terms since then, which the stored position must show.
             self._wake.set()
-        if old.configs is not image.configs or old is EMPTY_IMAGE:
+        if old.configs is not image.configs or old.metadata_level != image.metadata_level or old is EMPTY_IMAGE:
             self._configure(old)
         changes = local_changes(old, image, self._node_id)
         if changes:
@@ -268,7 +268,7 @@ class MetadataFollower:
         self._replicas.set_lag_time_max(broker_value(found, "replica.lag.time.max.ms"))
         self._replicas.throttle(throttle(self._image, found, "leader"), throttle(self._image, found, "follower"))
         changed = changed_configs(old.configs, self._image.configs)
-        if old is EMPTY_IMAGE or changed[ResourceType.BROKER]:
+        if old is EMPTY_IMAGE or old.metadata_level != self._image.metadata_level or changed[ResourceType.BROKER]:
             topics: Iterable[str] = self._image.topics_by_name
         else:
             # There may be thousands of topics, and each new one may come with settings.

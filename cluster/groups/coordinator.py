@@ -19,6 +19,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitK
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.formats import unknown_format
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 
 
@@ -72,8 +73,9 @@ class Coordinator:
             self._kept.load_record(key, value)
         else:
             record = decode_record(key, value)
-            if record is not None:
-                self.load(record, now)
+            if record is None:
+                raise unknown_format("a record of __consumer_offsets", f"type {int.from_bytes(key[:2])}")
+            self.load(record, now)
 
     def read_all(self) -> Iterator[None]:
         """Decode and apply the loaded offsets in steps."""

@@ -7,6 +7,7 @@ import random
 from typing import NamedTuple
 from uuid import UUID
 
+from ottla import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import UnreadableFileError
@@ -28,8 +29,8 @@ async def count_start(disk: Disk) -> int:
 
     Raises UnreadableFileError, OSError.
     """
-    stored = checkpoint.read(disk, STARTS_FILE)
-    starts = 1 if stored is None else int.from_bytes(stored[1]) + 1
+    stored = checkpoint.read_known(disk, STARTS_FILE, formats.IDENTITY_FILE)
+    starts = 1 if stored is None else int.from_bytes(stored) + 1
     try:
         await checkpoint.write(disk, STARTS_FILE, starts.to_bytes(8), VERSION)
     except OSError as error:
@@ -41,11 +42,11 @@ async def count_start(disk: Disk) -> int:
 
 async def read_or_draw(disk: Disk, rng: random.Random) -> UUID:
     """Return the folder's id, generating it if necessary. Raises UnreadableFileError, OSError."""
-    found = checkpoint.read(disk, FILE)
+    found = checkpoint.read_known(disk, FILE, formats.IDENTITY_FILE)
     if found is not None:
-        if len(found[1]) != 16:
-            raise UnreadableFileError(f"{FILE} holds {len(found[1])} bytes, an id has 16")
-        return UUID(bytes=found[1])
+        if len(found) != 16:
+            raise UnreadableFileError(f"{FILE} holds {len(found)} bytes, an id has 16")
+        return UUID(bytes=found)
     drawn = UUID(int=rng.getrandbits(128), version=4)
     await checkpoint.write(disk, FILE, drawn.bytes, VERSION)
     return drawn

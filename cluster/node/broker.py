@@ -75,6 +75,7 @@ from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.requests import Bootstrap
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
@@ -216,6 +217,7 @@ class Broker:
             environment.disk,
             environment.counters.commits,
         )
+        self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
         self.leaderless = LeaderlessWatch(
             self.controller, self.metadata, self.rpc, self.directory, self.incarnation, config.static
@@ -315,7 +317,7 @@ class Broker:
         self.publish = PublishService(
             self.node_id, PublishLeader(self.produce), self.admin, self.rpc, self.authorizer, settings
         )
-        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock)
+        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock, self.metadata)
         self.delays = DelayService(
             self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
         )

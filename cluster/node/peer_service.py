@@ -4,7 +4,8 @@ import msgspec
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import INTRODUCE, AcceptedStream, PeerGoneError, PeerStream
-from ottla.cluster.peers.raft_links import PING
+from ottla.cluster.peers.raft_links import PING, protocol_frame
+from ottla.formats import UnknownFormatError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.node_log import get_logger
 
@@ -43,9 +44,12 @@ class BrokerPeerService:
                 raise InvalidRequestError(f"node {stream.peer_id} opened {method}, which this release does not know")
         except PeerGoneError as error:
             log.debug("peer left", peer=stream.peer_id, stream=method, reason=str(error))
+        except UnknownFormatError as error:
+            log.error("peer sent an unknown format", peer=stream.peer_id, stream=method, error=str(error))
         except msgspec.MsgspecError as error:
             log.warning("peer sent malformed data", peer=stream.peer_id, stream=method, error=str(error))
 
     async def _raft(self, stream: PeerStream) -> None:
+        await stream.send(protocol_frame())
         while True:
             self._broker.driver.receive(self._broker.links.received(await stream.receive()))

@@ -22,6 +22,7 @@ from ottla.cluster.peers.grpc_departures import cancelled, until_caller_leaves
 from ottla.cluster.peers.grpc_relay import GrpcRelay
 from ottla.cluster.peers.network import (
     FRAME_BYTES_MAX,
+    PROTOCOLS,
     ClusterIdSource,
     Greeting,
     Peer,
@@ -235,7 +236,9 @@ class GrpcPeerNetwork:
         """Return the greeting of the calling node. Aborts the call if the caller is not a node of this cluster."""
         values = dict(context.invocation_metadata() or ())
         try:
+            oldest, newest = map(int, str(values.get("ottla-protocols", "1-1")).split("-"))
             greeting = Greeting(
+                protocols=(oldest, newest),
                 source=int(values["ottla-source"]),
                 target=int(values["ottla-target"]),
                 cluster_id=str(values.get("ottla-cluster", "")),
@@ -312,6 +315,7 @@ class GrpcPeerNetwork:
             ("ottla-target", str(peer.node_id)),
             ("ottla-cluster", self._cluster_id()),
             ("ottla-address", self._advertised),
+            ("ottla-protocols", "{}-{}".format(*PROTOCOLS)),
         )
 
 

@@ -41,6 +41,11 @@ class Incarnation:
         """The id of this node's cluster, from its data directory or else from its metadata; "" for a new node."""
         return self._directory.meta.cluster_id or self._metadata.image.cluster_id
 
+    @property
+    def metadata_level(self) -> int:
+        """The cluster's metadata level as far as this node knows, which chooses the formats that it writes."""
+        return self._metadata.image.metadata_level
+
     def registration(self) -> RegisterBrokerRequest:
         """Return the broker's registration request for the controller."""
         return RegisterBrokerRequest(

@@ -16,6 +16,10 @@ from ottla.storage.log_config import MAX_BATCH_BYTES
 
 FRAME_BYTES_MAX = MAX_BATCH_BYTES + (8 << 20)
 """The longest frame between nodes: the largest record batch and its envelope."""
+PROTOCOLS = (1, 1)
+"""The oldest and the newest version of greetings and Raft messages that this release speaks. The metadata level cannot
+choose these, because they carry the metadata.
+"""
 
 
 class PeerGoneError(OttlaError):
@@ -135,13 +139,19 @@ class Greeting(msgspec.Struct, frozen=True):
     """Identifies the caller and the intended peer; sent with every call and stream. An unknown cluster id (before the
     first election) is empty.
 
-    address: where other nodes reach the caller, as far as it knows.
+    address: where other nodes reach the caller, as far as it knows. protocols: the caller's `PROTOCOLS`.
     """
 
     source: int
     target: int
     cluster_id: str
     address: str = ""
+    protocols: tuple[int, int] = (1, 1)
+
+    @classmethod
+    def of(cls, source: int, target: int, cluster_id: str, address: str = "") -> "Greeting":
+        """Return the greeting that this release sends."""
+        return cls(source, target, cluster_id, address, PROTOCOLS)
 
 
 INTRODUCE = "Introduce"
@@ -154,6 +164,12 @@ def check_greeting(greeting: Greeting, node_id: int, cluster_id: str, method: st
     """Return the reason to refuse a caller, or None. An empty cluster id matches every cluster."""
     if method == INTRODUCE:
         return None
+    if greeting.protocols[0] > PROTOCOLS[1] or greeting.protocols[1] < PROTOCOLS[0]:
+        return (
+            f"node {greeting.source} speaks the peer protocol versions {greeting.protocols[0]} to "
+            f"{greeting.protocols[1]}, node {node_id} {PROTOCOLS[0]} to {PROTOCOLS[1]}: upgrade through a release in "
+            f"between"
+        )
     if greeting.target != node_id:
         return (
             f"this is node {node_id}, but node {greeting.source} expected node {greeting.target}: "

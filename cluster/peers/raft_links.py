@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 
 from ottla.callbacks import Callbacks
+from ottla.cluster.peers import network as peer_network
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream, Probe
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.raft.messages import AnyMessage, decode, encode
@@ -30,6 +31,11 @@ YOUNG_S = 2.0
 # A process that is being killed accepts connections for a few milliseconds, so the first probes follow quickly.
 PAUSE_MIN_S = 0.004
 PAUSE_MAX_S = 0.3
+
+
+def protocol_frame() -> bytes:
+    """Return the only frame that the receiver of Raft messages sends: the newest version that it reads."""
+    return bytes((peer_network.PROTOCOLS[1],))
 
 
 class RaftLinks:
@@ -81,7 +87,7 @@ class RaftLinks:
         """Queue a message for its target; drop it if there is no link."""
         link = self._links.get(message.target)
         if link is not None:
-            frame = encode(message)
+            frame = encode(message, link.protocol)
             self.sent_bytes += len(frame)
             link.post(frame)
 
@@ -153,6 +159,8 @@ class _Link:
         self.peer = peer
         self.dead = False
         self.open = False
+        self.protocol = peer_network.PROTOCOLS[0]
+        """The version of the messages to send. Each connection begins with the oldest, until the peer names its own."""
         self._verified_s = -1.0
         self._doubted_s = -DOUBT_S
         self._asked: asyncio.Event | None = None
@@ -287,7 +295,7 @@ class _Link:
         return False
 
     async def _send_messages(self, opened: asyncio.Event) -> None:
-        """Send messages. The peer sends nothing on the stream; it only ends it."""
+        """Send messages. The peer only names its version, and ends the stream."""
         async with self._network.open_stream(self.peer, "Raft") as stream:
             opened.set()
             self.refusal = None
@@ -295,9 +303,15 @@ class _Link:
             self._renewal.clear()
             self._opened(True)
             try:
-                await run_until_first_ends(self._send(stream), _await_end(stream), self._until_renewed())
+                await run_until_first_ends(self._send(stream), self._negotiate(stream), self._until_renewed())
             finally:
+                self.protocol = peer_network.PROTOCOLS[0]
                 self._opened(False)
+
+    async def _negotiate(self, stream: PeerStream) -> None:
+        oldest, newest = peer_network.PROTOCOLS
+        while True:
+            self.protocol = max(oldest, min(newest, int.from_bytes((await stream.receive())[:1])))
 
     async def _until_renewed(self) -> None:
         await self._renewal.wait()
@@ -328,8 +342,3 @@ class _Link:
             self._wake.clear()
             while self._outbox:
                 await stream.send(self._outbox.popleft())
-
-
-async def _await_end(stream: PeerStream) -> None:
-    while True:
-        await stream.receive()

@@ -173,7 +173,7 @@ class TcpStreams:
             async with asyncio.timeout(CONNECT_S):
                 reader, writer = await self._connected(peer, port, tls)
                 stream = TcpStream(peer, reader, writer)
-                greeting = Greeting(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
+                greeting = Greeting.of(self._node_id, peer.node_id, self._cluster_id(), self._advertised)
                 await stream.send(msgspec.msgpack.encode(_Opening(greeting, method)))
                 refusal = await stream.receive(GREETING_BYTES_MAX)
             if refusal:

@@ -66,6 +66,8 @@ class FollowerFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     # Subscriptions that end here because the follower's disk is full. It resubscribes with `waits_for_room`.
     no_room: list[int] = []
     grants: list[ReplicationGrant] = []
+    # In the first frame, whose layout never changes: the version of all later frames in both directions.
+    version: int = 1
 
 
 class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -6,6 +6,7 @@ from typing import Protocol
 
 import msgspec
 
+from ottla import formats
 from ottla.clock import Clock
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.peers.network import PeerStream
@@ -115,6 +116,7 @@ class LeaderSession:
         while True:
             frame = decode_follower_frame(await self._stream.receive())
             if frame.broker_epoch >= 0:
+                formats.REPLICATION.check(frame.version, f"the stream of node {self._stream.peer_id}")
                 self._broker_epoch = frame.broker_epoch
             for number in frame.no_room:
                 self._no_room(number)
@@ -314,7 +316,7 @@ class LeaderSession:
     ) -> None:
         start, producers = partition.log.log_start_offset, b""
         if error == ErrorCode.OFFSET_OUT_OF_RANGE:
-            producers = partition.log.producers_before(start).encode()
+            producers = partition.log.producers_before(start).encode(partition.log.config.metadata_level)
         self._refusals.append(
             PartitionData(
                 request.subscription,

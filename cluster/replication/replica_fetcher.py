@@ -11,6 +11,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla import formats
 from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
@@ -214,7 +215,8 @@ class ReplicaFetcher:
             self._wake.set()
 
     async def _send(self, stream: PeerStream) -> None:
-        await stream.send(encode(FollowerFrame(broker_epoch=self._incarnation.broker_epoch)))
+        version = formats.REPLICATION.version_at(self._incarnation.metadata_level)
+        await stream.send(encode(FollowerFrame(broker_epoch=self._incarnation.broker_epoch, version=version)))
         while True:
             await self._wake.wait()
             self._wake.clear()

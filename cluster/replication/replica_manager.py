@@ -321,7 +321,7 @@ class ReplicaManager:
         """
         if position != self.applied or position is None:
             try:
-                await applied_metadata.write(self._directory.disk, position)
+                await applied_metadata.write(self._directory.disk, position, self._incarnation.metadata_level)
             except OSError as error:
                 reason = shortage(f"write {applied_metadata.FILE}", error) or error
                 self._disk_lines.write(logging.WARNING, "no replica can be created for now", error=str(reason))
@@ -452,7 +452,7 @@ class ReplicaManager:
         if known == self._high_watermarks:
             return
         try:
-            await high_watermarks.write(self._directory.disk, known)
+            await high_watermarks.write(self._directory.disk, known, self._incarnation.metadata_level)
             self._high_watermarks = known
         except OSError as error:
             reason = shortage("write high-watermarks", error) or error

@@ -30,6 +30,7 @@ from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.kafka_settings import KAFKA_ONLY_KEYS, OTHER_SPELLINGS, is_ignored, refusal_reason
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
 from ottla.secret import Secret
 from ottla.setting_names import intended_key
 
@@ -65,6 +66,15 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "node's PEER listener. The same on every node. Later changes are made with `ottla quorum`."
         ),
     ] = ""
+    initial_metadata_level: Annotated[
+        int,
+        Meta(
+            ge=MIN_METADATA_LEVEL,
+            le=LATEST_METADATA_LEVEL,
+            description="The metadata level of a cluster that this node forms. Set a lower one if the cluster must be "
+            "able to run an older release. `ottla cluster raise-level` changes it later.",
+        ),
+    ] = LATEST_METADATA_LEVEL
     process_roles: Annotated[
         str,
         Meta(

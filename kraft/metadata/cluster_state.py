@@ -19,7 +19,7 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
     """
     if draft.image.cluster_id:
         return draft.result(Done())
-    draft.emit(FeatureLevel(metadata_level=LATEST_METADATA_LEVEL))
+    draft.emit(FeatureLevel(metadata_level=request.metadata_level))
     drawn = base64.urlsafe_b64encode(draft.rng.randbytes(16)).decode().rstrip("=")
     draft.emit(ClusterId(cluster_id=request.cluster_id or drawn))
     _write_cluster_defaults(draft)

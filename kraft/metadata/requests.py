@@ -9,7 +9,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.kraft.metadata.acls import Acl
-from ottla.kraft.metadata.records import NIL_ID, BrokerEndpoint, ConfigResource, QuotaEntity
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, NIL_ID, BrokerEndpoint, ConfigResource, QuotaEntity
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 
@@ -310,6 +310,7 @@ class Bootstrap(_Request, frozen=True, tag="bootstrap"):
     """
 
     cluster_id: str = ""
+    metadata_level: int = LATEST_METADATA_LEVEL
 
 
 ControllerRequest = (

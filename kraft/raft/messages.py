@@ -183,8 +183,9 @@ _encoder = msgspec.msgpack.Encoder()
 _decoder: msgspec.msgpack.Decoder[AnyMessage] = msgspec.msgpack.Decoder(AnyMessage)
 
 
-def encode(message: AnyMessage) -> bytes:
-    """Encode a message."""
+def encode(message: AnyMessage, protocol: int = 1) -> bytes:
+    """Encode a message in a version of the peer protocol. A later version uses new tags, so `decode` needs none."""
+    assert protocol == 1, protocol
     return _encoder.encode(message)
 
 

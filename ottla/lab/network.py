@@ -246,7 +246,7 @@ class SimPeerNetwork:
         listener = self._network.listeners.get(peer.address)
         if listener is None or listener.dead:
             raise PeerGoneError(f"no node listens at {peer.address}")
-        greeting = Greeting(self.node_id, peer.node_id, self.cluster_id())
+        greeting = Greeting.of(self.node_id, peer.node_id, self.cluster_id())
         refusal = check_greeting(greeting, listener.node_id, listener.cluster_id(), method)
         if refusal is not None:
             raise PeerRefusedError(refusal)

@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from ottla import formats
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
@@ -21,7 +22,6 @@ REJECTED_PRODUCERS_MAX = 1000
 PRODUCERS_MAX = 100_000
 """The maximum number of producers per partition; beyond it, those silent for longest (by offset) are removed."""
 SEQUENCE_MAX = 2**31 - 1
-SNAPSHOT_VERSION = 1
 MANY_ROWS = b"\xdd"
 """The first byte of a msgpack array with a four-byte length."""
 
@@ -219,18 +219,21 @@ class ProducerStates:
         found.update((request, (0, (_mark_of(kept),))) for request, kept in self._requests)
         return found
 
-    def encode(self) -> bytes:
-        """Return a snapshot for `decode`."""
+    def encode(self, metadata_level: int) -> bytes:
+        """Return a snapshot for `decode`, in the format of a metadata level. Its second byte is the version."""
+        version = formats.PRODUCER_STATE.version_at(metadata_level)
         rows = [(pid, entry.epoch, entry.last_append_ms, entry.marks) for pid, entry in self._entries.items()]
         if not len(self._requests):
-            return msgspec.msgpack.encode((SNAPSHOT_VERSION, rows))
+            return msgspec.msgpack.encode((version, rows))
         # An array of two: the version, and an array of this many rows, the last of which are already encoded.
-        begin = b"\x92" + bytes((SNAPSHOT_VERSION,)) + MANY_ROWS + len(self).to_bytes(4)
+        begin = b"\x92" + bytes((version,)) + MANY_ROWS + len(self).to_bytes(4)
         return b"".join((begin, *map(msgspec.msgpack.encode, rows), self._requests.encode()))
 
     @classmethod
     def decode(cls, data: bytes) -> "ProducerStates":
-        """Decode a snapshot whose integrity was checked. Raises msgspec.ValidationError for another version."""
+        """Decode a snapshot whose integrity was checked. Raises UnknownFormatError, msgspec.DecodeError."""
+        if len(data) > 1:
+            formats.PRODUCER_STATE.check(data[1], "a snapshot of producers")
         states = cls()
         if data[2:3] == MANY_ROWS:
             requests = memoryview(data)[rows_at_end(data) :]

@@ -192,7 +192,7 @@ def test_the_state_can_be_computed_from_the_log(steps: list[tuple[int, int, int,
     rebuilt = ProducerStates()
     for index, (sent, at) in enumerate(appended):
         if index == len(appended) // 2:
-            rebuilt = ProducerStates.decode(rebuilt.encode())
+            rebuilt = ProducerStates.decode(rebuilt.encode(1))
         rebuilt.update(sent, at, 0)
     assert rebuilt.view() == log.states.view()
 

@@ -10,6 +10,7 @@ from typing import ClassVar, NamedTuple, TypeVar
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.consumer import CONSUMER_KINDS, ConsumerKey, ConsumerValue
 from ottla.errors import ErrorCode, OttlaError
+from ottla.formats import unknown_format
 from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Field, KafkaMessage
@@ -102,7 +103,9 @@ def encode_value(value: Value | None) -> bytes | None:
 
 
 def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
-    """Decode a record. Returns None for a type unknown to this release. Raises DamagedGroupRecordError."""
+    """Decode a record. Returns None for a type unknown to this release. Raises DamagedGroupRecordError, and
+    UnknownFormatError for a newer version of a known type.
+    """
     try:
         (kind,) = _PREFIX.unpack_from(key)
         if kind in OFFSET_KINDS:
@@ -124,4 +127,6 @@ def _decode_value(kind: type[ValueT], value: bytes | None) -> ValueT | None:
     if value is None:
         return None
     (version,) = _PREFIX.unpack_from(value)
+    if not 0 <= version <= max(field.until for field in kind.FIELDS):
+        raise unknown_format("a record of __consumer_offsets", f"{kind.__name__} version {version}")
     return decode(kind, version, version >= kind.FLEXIBLE, memoryview(value)[_PREFIX.size :])

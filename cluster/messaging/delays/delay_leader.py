@@ -6,6 +6,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla import formats
 from ottla.clock import Clock
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
@@ -18,6 +19,7 @@ from ottla.cluster.messaging.publishing.repeated_requests import check_same
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
+from ottla.kraft.metadata_cache import Metadata
 from ottla.records.batch import parse_header
 from ottla.storage.work_steps import yield_to_loop
 
@@ -58,7 +60,8 @@ class DelayedBatches(msgspec.Struct, frozen=True, array_like=True):
 class DelayLeader:
     """Runs the delay coordinators on this broker."""
 
-    def __init__(self, replicas: Replicas, served: ServablePartitions, clock: Clock) -> None:
+    def __init__(self, replicas: Replicas, served: ServablePartitions, clock: Clock, metadata: Metadata) -> None:
+        self._metadata = metadata
         self.alarm = asyncio.Event()
         """Set when a record may be due earlier than previously known."""
         self.runtime = CoordinatorRuntime[DelayStateMachine](DELAYS_TOPIC, self, replicas, served, clock)
@@ -73,7 +76,8 @@ class DelayLeader:
         try:
             shard = self.runtime.shard(str(where))
             self._require_room()
-            keeps = [_store_request(where, sent, each) for each in sent.delays]
+            version = formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
+            keeps = [_store_request(where, sent, each, version) for each in sent.delays]
         except OttlaError as error:
             return CommittedBatches([], Refusal.of(error))
         try:
@@ -97,9 +101,9 @@ class DelayLeader:
             )
 
 
-def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch) -> StoreDelay:
+def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
     name = DelayKey(where, parse_header(delay.batch).producer_id)
-    kept = DelayValue(delay.due_ms, sent.topic_id, delay.partitions, delay.batch)
+    kept = DelayValue(delay.due_ms, sent.topic_id, delay.partitions, delay.batch, version)
     return StoreDelay(name, kept, delay.delay_ms)
 
 

@@ -5,6 +5,7 @@ from uuid import UUID
 
 import msgspec
 
+from ottla import formats
 from ottla.errors import ErrorCode, OttlaError
 
 
@@ -46,12 +47,17 @@ class DelayValue(msgspec.Struct, frozen=True, array_like=True):
     topic_id: UUID
     partitions: int
     batch: bytes
+    version: int = 1
 
 
 class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
-    """The first field of a `DelayValue`, decoded without its batch."""
+    """A `DelayValue`, decoded without copying its batch. `due_ms` and `version` keep their places in all versions."""
 
     due_ms: int
+    topic_id: msgspec.Raw
+    partitions: msgspec.Raw
+    batch: msgspec.Raw
+    version: int = 1
 
 
 class DelayRecord(NamedTuple):
@@ -68,17 +74,19 @@ class DelayRecord(NamedTuple):
 
 
 class UnreadableDelayError(OttlaError):
-    """A record of `__delayed_records` in an unknown format."""
+    """A record of `__delayed_records` is damaged."""
 
     code = ErrorCode.CORRUPT_MESSAGE
 
 
 def due_ms_of(value: bytes) -> int:
-    """Return the due time. Raises UnreadableDelayError."""
+    """Return the due time. Raises UnreadableDelayError, UnknownFormatError."""
     try:
-        return _due_decoder.decode(value).due_ms
+        header = _due_decoder.decode(value)
     except msgspec.MsgspecError as error:
         raise UnreadableDelayError(f"a record of __delayed_records is malformed: {error}") from error
+    formats.DELAYED_RECORD.check(header.version, "a record of __delayed_records")
+    return header.due_ms
 
 
 def decode(value: bytes) -> DelayValue:

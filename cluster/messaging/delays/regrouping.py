@@ -42,6 +42,7 @@ def regrouped(name: DelayKey, kept: DelayValue, partitions: int) -> list[tuple[D
                 kept.topic_id,
                 partitions,
                 builder.build(producer_id=name.request, producer_epoch=0, base_sequence=0),
+                kept.version,
             ),
         )
         for there, builder in builders.items()

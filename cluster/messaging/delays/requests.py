@@ -3,6 +3,8 @@
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
+import msgspec
+
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayValue
@@ -32,7 +34,7 @@ class StoreDelay(NamedTuple):
         if name in machine.waiting:
             return CoordinatorStep[DelayRecord]().answer(pending_reply, None)
         if self.delay_ms is not None:
-            kept = DelayValue(now.wall_ms + self.delay_ms, kept.topic_id, kept.partitions, kept.batch)
+            kept = msgspec.structs.replace(kept, due_ms=now.wall_ms + self.delay_ms)
         return CoordinatorStep(records=[DelayRecord(name, kept)]).answer(pending_reply, None)
 
 

@@ -3,10 +3,12 @@
 import asyncio
 import socket
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from ottla.cluster.node.access.first_admin import raise_level_for_security
 from ottla.cluster.node.access.recovery_socket import (
     CHANGE_S,
     FOLDER,
@@ -97,15 +99,17 @@ class RecoveryServer:
     async def _recover(self, request: RecoveryRequest) -> RecoveryResult:
         if isinstance(request, ResetPassword):
             users = ", ".join(sorted({f"User:{each.user}" for each in request.changes}))
-            operation, resource, change = "reset password", users, self._reset_password(request)
+            operation, resource, change = "reset password", users, partial(self._reset_password, request)
         else:
-            operation, resource, change = "restore access", request.principal, self._restore_access(request.principal)
+            operation, resource = "restore access", request.principal
+            change = partial(self._restore_access, request.principal)
         log.warning("recovery requested through the data directory", operation=operation, principal=resource)
         self._audit.record_event(
             AuditEvent.of_caller(AuditKind.RECOVERY, OPERATOR, operation=operation, resource=resource)
         )
         try:
-            return await change
+            await raise_level_for_security(self._admin)
+            return await change()
         except OttlaError as error:
             return RecoveryResult(error=str(error))
         finally:

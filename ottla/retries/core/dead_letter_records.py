@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
+from ottla import formats
 from ottla.records.record import Header
 from ottla.retries.core.header_escapes import escape, unescape
 
@@ -23,6 +24,8 @@ READ_FROM = "ottla-dead-letters-read-from"
 """The topic, partition and offset where the group read a record that was a dead letter before, as text."""
 TIMESTAMP = "ottla-dead-letters-timestamp"
 """The timestamp of an edited record, as text."""
+VERSION = ("ottla-dead-letters-version", b"1")
+"""The header with the version of the format. Spring Kafka's dead letters lack it."""
 MESSAGE_MAX, TRACE_MAX = 1_000, 10_000
 _EXCEPTION = ("fqcn", "message", "stacktrace")
 _SPRING_SUFFIX = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
@@ -136,6 +139,7 @@ def dead_letter_headers(headers: Sequence[Header], origin: RecordOrigin, reason:
         *escape(headers),
         *(first or _origin_headers(origin)),
         *((PREFIX + name, text.encode()) for name, text in fields.items() if text),
+        VERSION,
     ]
 
 
@@ -145,15 +149,18 @@ def decision_headers(
     """Return the headers of a decision about dead letters. headers, timestamp_ms: those of the edited record."""
     numbers = ",".join(map(str, about)).encode()
     stamp = [] if timestamp_ms < 0 else [(TIMESTAMP, str(timestamp_ms).encode())]
-    return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, *escape(headers)]
+    return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, VERSION, *escape(headers)]
 
 
 def read(
     number: int, timestamp_ms: int, key: bytes | None, value: bytes | None, headers: Sequence[Header]
 ) -> DeadLetterRecord | DeadLetterDecision | None:
-    """Parse a record of the topic; returns None for a record that was not written by Ottla or Spring Kafka."""
+    """Parse a record of the topic; returns None for a record that was not written by Ottla or Spring Kafka. Raises
+    UnknownFormatError.
+    """
     found = dict(headers)
     try:
+        formats.DEAD_LETTER_RECORD.check(int(found.get(VERSION[0]) or 1), f"dead letter {number}")
         if DECISION in found:
             verdict = DeadLetterVerdict(_text(found, DECISION))
             about = tuple(map(int, _text(found, ABOUT).split(",")))

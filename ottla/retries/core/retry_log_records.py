@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
+from ottla import formats
 from ottla.records.record import Header
 from ottla.retries.core.attempts import NOT_YET, Attempts
 
@@ -77,6 +78,7 @@ class RetryLogRecord(NamedTuple):
     proven: int = 0
     reason: str = ""
     after: int = -1
+    version: int = 1
 
     @property
     def tries(self) -> Attempts:
@@ -111,9 +113,10 @@ def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: At
 
 
 def read(headers: Sequence[Header]) -> RetryLogRecord | None:
-    """Parse the headers; returns None if the record was not written by Ottla."""
+    """Parse the headers; returns None if the record was not written by Ottla. Raises UnknownFormatError."""
     found = {name.removeprefix(PREFIX): value for name, value in headers if name.startswith(PREFIX)}
     try:
+        formats.RETRY_LOG_RECORD.check(int(found.get("version") or 1), "a retry log")
         return _mark({name: (value or b"").decode() for name, value in found.items()})
     except (ValueError, KeyError):
         # A user may have written to the log by hand.

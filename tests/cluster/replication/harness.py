@@ -33,6 +33,7 @@ class Harness:
         self.logs_lost = 0
         self.node_id = 1
         self.broker_epoch = 10
+        self.metadata_level = 1
         self.unfit: set[int] = set()
         self.clock = LoopSetClock()
         self.manager = ReplicaManager(

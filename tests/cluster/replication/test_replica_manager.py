@@ -92,7 +92,7 @@ def test_a_saved_high_watermark_is_not_believed_beyond_the_log() -> None:
     async def work(harness: Harness) -> None:
         assert (await harness.have()).high_watermark == 0
 
-    simulate(high_watermarks.write(on, {(str(TOPIC_ID), 0): 100}))
+    simulate(high_watermarks.write(on, {(str(TOPIC_ID), 0): 100}, 1))
     run(work, on)
 
 

@@ -31,6 +31,7 @@ class Pair:
         self.led = Led(*leaders)
         self.streams = 0
         self.broker_epoch = 20
+        self.metadata_level = 1
         self.pipes: tuple[Pipe, Pipe] | None = None
         self.leading, self.following = quota(1), quota(2)
         self.fetcher = ReplicaFetcher(

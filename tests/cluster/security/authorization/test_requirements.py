@@ -58,7 +58,15 @@ def test_kafka_apis_need_the_same_rights_as_in_kafka() -> None:
 
 def test_only_these_requests_are_free() -> None:
     free = {name for name, row in REQUIRED.items() if not row.rights}
-    assert free == {"ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeCluster", "/livez", "/readyz"}
+    assert free == {
+        "ApiVersions",
+        "SaslHandshake",
+        "SaslAuthenticate",
+        "DescribeCluster",
+        "/livez",
+        "/readyz",
+        "/startupz",
+    }
 
 
 def test_a_request_without_a_row_or_a_guard_is_not_served(monkeypatch: pytest.MonkeyPatch) -> None:

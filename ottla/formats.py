@@ -1,0 +1,56 @@
+"""The versions of what Ottla stores and sends. Pure.
+
+A node writes the newest version that the cluster's metadata level allows, so an older release can take over its data
+directory until the level is raised. To change a format, add a level in `kraft/metadata/records.py`, add it to the
+format here, and keep reading and writing the older versions.
+"""
+
+from bisect import bisect_right
+
+from ottla.errors import ErrorCode, OttlaError
+
+
+class UnknownFormatError(OttlaError):
+    """Data comes from a newer release. It is neither damaged nor changed."""
+
+    code = ErrorCode.UNSUPPORTED_VERSION
+
+
+class Format:
+    """A format with the versions 1, 2 and so on."""
+
+    def __init__(self, name: str, levels: tuple[int, ...] = (1,)) -> None:
+        """levels: for each version, the first metadata level at which it is written."""
+        self.name = name
+        self.levels = levels
+
+    def version_at(self, level: int) -> int:
+        """Return the version to write at a metadata level; 0 stands for a level that is not known yet."""
+        return max(1, bisect_right(self.levels, level))
+
+    def check(self, version: int, where: str) -> None:
+        """Raise UnknownFormatError unless this release reads a version. where: the file, record or node that has it."""
+        if not 1 <= version <= len(self.levels):
+            raise unknown_format(where, f"{self.name} version {version}")
+
+
+def unknown_format(where: str, what: str) -> UnknownFormatError:
+    """Return the error for data that this release cannot read."""
+    return UnknownFormatError(f"{where} has {what}, which this release of Ottla does not know: run a newer release")
+
+
+LOG_CHECKPOINT = Format("log checkpoint")
+PRODUCER_STATE = Format("producer state")
+HIGH_WATERMARKS = Format("high watermark file")
+APPLIED_METADATA = Format("metadata position file")
+REPLICATION = Format("replication protocol")
+DELAYED_RECORD = Format("delayed record")
+
+# A node writes these before it knows the level, so they keep their version and only get optional fields.
+IDENTITY_FILE = Format("identity file")
+QUORUM_STATE = Format("quorum state")
+SNAPSHOT_HEADER = Format("metadata snapshot")
+
+# Clients write these, so each record names its version.
+RETRY_LOG_RECORD = Format("retry log record")
+DEAD_LETTER_RECORD = Format("dead letter")
