@@ -17,6 +17,7 @@ NIGHTLY = {
     "compose": r"integration/operations/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
+    "upgrade": r"integration/upgrade/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
     "processes": r"integration/",
     "commands": r"ottla/cli/",

@@ -1,0 +1,143 @@
+"""A cluster under load goes from an earlier release to this version, back, and forward again.
+
+`releases.toml` names the releases. They are built from the repository's history.
+"""
+
+import asyncio
+import hashlib
+import os
+import random
+import subprocess
+import sys
+import tomllib
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from subprocess import PIPE
+
+import pytest
+
+from ottla import Admin
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from ottla.records.stream import decode_batches
+from tests.integration.operations.commands import ottla as command
+from tests.integration.upgrade.load import PARTITIONS
+from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT
+
+pytestmark = pytest.mark.level("nightly")
+
+FOLDER = Path(__file__).parent
+RELEASES: dict[str, str] = tomllib.loads((FOLDER / "releases.toml").read_text(encoding="utf-8"))
+Program = dict[str, str]
+"""The environment in which Python imports one version of Ottla."""
+CURRENT: Program = {**os.environ, "PYTHONPATH": str(ROOT)}
+
+
+@pytest.fixture(params=RELEASES)
+def old(request: pytest.FixtureRequest, tmp_path: Path) -> Program:
+    """An earlier release, installed into a folder. It uses the libraries of this environment."""
+    source, installed = tmp_path / "source", tmp_path / "installed"
+    subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, source], check=True)
+    subprocess.run(["git", "checkout", "--quiet", RELEASES[request.param]], cwd=source, check=True)
+    subprocess.run(
+        [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", installed, source], check=True
+    )
+    return {**os.environ, "PYTHONPATH": str(installed)}
+
+
+class MixedNodes:
+    """Runs each node of a local cluster with a program of its own."""
+
+    def __init__(self, cluster: LocalCluster) -> None:
+        self.cluster = cluster
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+
+    def start(self, node_id: int, program: Program) -> None:
+        """Start a node without waiting for it."""
+        node = self.cluster.nodes[node_id - 1]
+        with node.log.open("ab") as log:
+            self.processes[node_id] = subprocess.Popen(
+                [sys.executable, "-m", "ottla", "server", "--config", node.config],
+                env=program,
+                cwd=node.folder,
+                stdout=log,
+                stderr=log,
+            )
+
+    def replace(self, node_id: int, program: Program, *, crashes: bool = False) -> None:
+        """Stop or kill a node, start it with a program, and wait until the cluster is healthy."""
+        process = self.processes[node_id]
+        (process.kill if crashes else process.terminate)()
+        assert process.wait(LIMIT_S) == (-9 if crashes else 0)
+        self.start(node_id, program)
+        self.wait_until_healthy()
+
+    def wait_until_healthy(self) -> None:
+        """Wait until all nodes serve and are in sync."""
+        command(self.cluster, f"cluster check --nodes 3 --wait {LIMIT_S:g}s")
+
+    def stop(self) -> None:
+        """Stop all nodes at once."""
+        for process in self.processes.values():
+            process.terminate()
+        for process in self.processes.values():
+            process.wait(LIMIT_S)
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[MixedNodes]:
+    """The nodes of a new cluster with the oldest metadata level."""
+    settings = {"initial.metadata.level": str(MIN_METADATA_LEVEL), "safe.stop.timeout.ms": "60000"}
+    base_port = free_base_port(3, random.Random())
+    nodes = MixedNodes(LocalCluster.init(tmp_path / "cluster", base_port=base_port, settings=settings))
+    yield nodes
+    nodes.stop()
+
+
+def _digest(folder: Path) -> tuple[int, str]:
+    """Return the number of records of a replica, and the digest of their bytes."""
+    data = b"".join(segment.read_bytes() for segment in sorted(folder.glob("*.log")))
+    return sum(1 for _ in decode_batches(data)), hashlib.sha256(data).hexdigest()
+
+
+async def _create_topics(bootstrap: str, *names: str) -> None:
+    async with Admin(bootstrap) as admin:
+        for name in names:
+            await admin.create_topic(name, partitions=PARTITIONS)
+
+
+def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes) -> None:
+    cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
+    for node_id in (1, 2, 3):
+        nodes.start(node_id, old)
+    nodes.wait_until_healthy()
+    asyncio.run(_create_topics(cluster.bootstrap, *programs))
+    with ExitStack() as stack:
+        loads = {}
+        for topic, program in programs.items():
+            words = [sys.executable, str(FOLDER / "load.py"), cluster.bootstrap, topic]
+            load = loads[topic] = stack.enter_context(subprocess.Popen(words, env=program, stdin=PIPE, stdout=PIPE))
+            stack.callback(load.kill)
+            assert load.stdout is not None
+            assert load.stdout.readline().decode().startswith(program["PYTHONPATH"])
+        for first, program, previous in ((1, CURRENT, old), (2, old, CURRENT), (3, CURRENT, old)):
+            second, third = sorted({1, 2, 3} - {first})
+            nodes.replace(first, program)
+            nodes.replace(third, previous, crashes=True)
+            nodes.replace(second, program, crashes=True)
+            nodes.replace(third, program)
+        assert f"ottla cluster raise-level {LATEST_METADATA_LEVEL}" in command(cluster, "cluster describe")
+        command(cluster, f"cluster raise-level {LATEST_METADATA_LEVEL}")
+        nodes.replace(1, CURRENT, crashes=True)
+        assert "raise-level" not in command(cluster, "cluster describe")
+        for topic, load in loads.items():
+            sent[topic] = int(load.communicate(timeout=LIMIT_S)[0])
+    nodes.stop()
+    for topic, count in sent.items():
+        for partition in range(PARTITIONS):
+            folders = [node.folder / f"node{node.node_id}" / f"{topic}-{partition}" for node in cluster.nodes]
+            ((records, _),) = set(map(_digest, folders))
+            assert records == count // PARTITIONS > 0
