@@ -2,15 +2,18 @@
 
 import random
 from collections.abc import Mapping
+from importlib.metadata import version
 from uuid import UUID
 
-import ottla
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.requests import RegisterBrokerRequest
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.log_directory import LogDirectory
+
+VERSION = version("ottla")
+"""Read at the start, because an upgrade may replace the package while this process runs."""
 
 
 class Incarnation:
@@ -62,5 +65,5 @@ class Incarnation:
             clean_shutdown=self._directory.was_clean,
             min_metadata_level=records.MIN_METADATA_LEVEL,
             max_metadata_level=records.LATEST_METADATA_LEVEL,
-            version=ottla.__version__,
+            version=VERSION,
         )
