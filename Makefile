@@ -16,6 +16,8 @@ JOBS ?= $(shell expr $$(nproc) + 1)
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker recompiles all tests.
 TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
+# Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
+LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
 .PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
 help:            ## list the targets
@@ -69,7 +71,8 @@ check: setup     ## lint, types, import contracts, buf lint, tidy
 	$(TEST) -q tests/tidy
 
 proto: setup     ## generate ottla/v1 from proto/
-	PATH="$(CURDIR)/$(BIN):$$PATH" $(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/ottla/v1/*.proto
+	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --upgrade --target $(VENV)/protoc grpcio-tools==$(LOWEST_GRPCIO)
+	PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONPATH=$(VENV)/protoc $(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/ottla/v1/*.proto
 
 wire: setup      ## generate wire/messages from Kafka's schemas
 	$(BIN)/python -m ottla.wire.generate

@@ -36,7 +36,7 @@ DEFAULT_BOOTSTRAP = "127.0.0.1:9090,127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19
 """The default port of a node, then the ports of `ottla local up` and the compose file."""
 ADDRESS = re.compile(r"(\[[^\]\s]+\]|[^:\s]+):\d{1,5}")
 MAYBE_TLS = re.compile(
-    r"closed|reset|handshake|ssl|tls|TSI_|certificate|verification|HTTP/?2|end of tcp|broken", re.IGNORECASE
+    r"closed|reset|handshake|ssl|tls|TSI_|certificate|verification|HTTP/?2|end of tcp|broken|secure read", re.IGNORECASE
 )
 """Finds the errors of gRPC that the wrong TLS settings can cause."""
 Reply = TypeVar("Reply")

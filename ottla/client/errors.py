@@ -71,6 +71,7 @@ _SIGNS = (
     ("Deadline Exceeded", "no response in time"),
     ("Socket closed", "the connection was closed"),
     ("Connection reset", "the connection was closed"),
+    ("Secure read failed", "the connection was closed"),
     ("Trying to connect an http1.x server", "the server does not support gRPC"),
 )
 

@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import admin_pb2 as ottla_dot_v1_dot_admin__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.73.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in ottla/v1/admin_pb2_grpc.py depends on'
+        + f' but the generated code in ottla/v1/admin_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class AdminServiceStub:
+class AdminServiceStub(object):
     """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
     they are committed and applied on this node.
     """
@@ -188,7 +188,7 @@ class AdminServiceStub:
                 _registered_method=True)
 
 
-class AdminServiceServicer:
+class AdminServiceServicer(object):
     """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
     they are committed and applied on this node.
     """
@@ -539,7 +539,7 @@ def add_AdminServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AdminService:
+class AdminService(object):
     """Describes and changes the cluster. Any node answers. It forwards changes to the active controller and responds when
     they are committed and applied on this node.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import log_pb2 as ottla_dot_v1_dot_log__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.73.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in ottla/v1/log_pb2_grpc.py depends on'
+        + f' but the generated code in ottla/v1/log_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class LogServiceStub:
+class LogServiceStub(object):
     """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 
@@ -67,7 +67,7 @@ class LogServiceStub:
                 _registered_method=True)
 
 
-class LogServiceServicer:
+class LogServiceServicer(object):
     """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 
@@ -158,7 +158,7 @@ def add_LogServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class LogService:
+class LogService(object):
     """Produces and fetches records. Produce and Fetch must go to the partition's leader.
     """
 

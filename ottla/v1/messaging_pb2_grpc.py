@@ -5,7 +5,7 @@ import warnings
 
 from ottla.v1 import messaging_pb2 as ottla_dot_v1_dot_messaging__pb2
 
-GRPC_GENERATED_VERSION = '1.86.0'
+GRPC_GENERATED_VERSION = '1.73.0'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -18,14 +18,14 @@ except ImportError:
 if _version_not_supported:
     raise RuntimeError(
         f'The grpc package installed is at version {GRPC_VERSION},'
-        + ' but the generated code in ottla/v1/messaging_pb2_grpc.py depends on'
+        + f' but the generated code in ottla/v1/messaging_pb2_grpc.py depends on'
         + f' grpcio>={GRPC_GENERATED_VERSION}.'
         + f' Please upgrade your grpc module to grpcio>={GRPC_GENERATED_VERSION}'
         + f' or downgrade your generated code using grpcio-tools<={GRPC_VERSION}.'
     )
 
 
-class MessagingServiceStub:
+class MessagingServiceStub(object):
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
@@ -63,7 +63,7 @@ class MessagingServiceStub:
                 _registered_method=True)
 
 
-class MessagingServiceServicer:
+class MessagingServiceServicer(object):
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """
@@ -144,7 +144,7 @@ def add_MessagingServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class MessagingService:
+class MessagingService(object):
     """Publishes and consumes records. Every node accepts every call. Errors are gRPC statuses with google.rpc details,
     never a field of an OK response. On UNAVAILABLE, send the same request again to any node.
     """

@@ -1,8 +1,8 @@
 """`make lowest`: does the wheel work with the lowest versions that it says it works with?
 
 Installs them into a separate environment and runs tests there that use every library: a cluster of real
-processes, clients of both listeners, all codecs. If pip finds no build of a version for this Python, the range is
-wrong.
+processes, clients of both listeners, the SDK with and without TLS, `ottla.App`, all codecs. If pip finds no build of a
+version for this Python, the range is wrong.
 """
 
 import os
@@ -19,7 +19,12 @@ TESTS = (
     "tests/cluster/listeners/test_kafka_connection.py",
     "tests/cluster/security/authentication/test_tokens.py",
     "tests/ottla/cli/test_certs.py",
+    "tests/ottla/app/test_app.py",
     "tests/integration/test_api.py",
+    "tests/integration/test_python_page.py",
+    "tests/integration/clients/test_blocking_clients.py",
+    "tests/integration/messaging/test_publish.py",
+    "tests/integration/security/test_tls_clients.py",
     "tests/integration/test_nodes.py::test_client_mistakes_are_named_in_the_error",
     "tests/ottla/cli/test_messages.py::test_a_cluster_without_a_majority_is_described_as_what_it_is",
 )
