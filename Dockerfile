@@ -1,28 +1,44 @@
 # The image of every node. The base image must have Python 3.11 or newer, and pip.
 ARG PYTHON_IMAGE=python:3.11-slim
-FROM ${PYTHON_IMAGE}
+
+# This stage has no sources, so a change of the code neither repeats it nor changes its large layer.
+FROM ${PYTHON_IMAGE} AS dependencies
+# Existing volumes belong to these ids: never change them.
+RUN groupadd --system --gid 999 ottla \
+ && useradd --system --uid 999 --gid 999 --home-dir /var/lib/ottla --create-home ottla \
+ && chmod 750 /var/lib/ottla
+ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1
+COPY pyproject.toml constraints.txt /usr/share/ottla/
+# Ottla never loads the removed files: CEL's extensions (47 MB), and zstandard's backend for PyPy (12 MB).
+RUN cd /usr/share/ottla \
+ && python3 -m venv /opt/ottla \
+ && python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
+print(*project["dependencies"], *project["optional-dependencies"]["console"], sep="\n")' >requirements.txt \
+ && pip install --no-cache-dir --quiet --constraint constraints.txt pip setuptools --requirement requirements.txt \
+ && cd /opt/ottla/lib/python3*/site-packages \
+ && rm -rf cel_expr_python/ext zstandard/_cffi.*.so
+
+FROM dependencies AS package
 WORKDIR /src
-COPY pyproject.toml constraints.txt README.md LICENSE ./
+COPY pyproject.toml README.md LICENSE ./
 COPY wire wire
 COPY records records
 COPY storage storage
 COPY kraft kraft
 COPY cluster cluster
 COPY ottla ottla
-RUN python3 -m venv /opt/ottla \
- && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt pip \
- && /opt/ottla/bin/pip install --no-cache-dir --quiet --constraint constraints.txt --build-constraint constraints.txt ".[console]" \
- && rm -rf /src \
- && useradd --system --home-dir /var/lib/ottla --create-home ottla \
- && chmod 750 /var/lib/ottla
-ENV PATH=/opt/ottla/bin:$PATH PYTHONUNBUFFERED=1
+RUN pip install --no-cache-dir --quiet --no-index --no-deps --no-build-isolation --root /package .
+
+FROM dependencies
+COPY --from=package /package/opt/ottla /opt/ottla
 COPY docker/ready /usr/local/bin/ottla-ready
 COPY docker/node.toml /etc/ottla/node.toml
-USER ottla
+# Kubernetes can check `runAsNonRoot` only for a number.
+USER 999:999
 WORKDIR /var/lib/ottla
 VOLUME /var/lib/ottla
 ENV OTTLA_LOG_DIR=/var/lib/ottla
-EXPOSE 8080 9090 9092 9190
+EXPOSE 8080 9090 9092 9190 10190
 # One slow response of a busy host is tolerated. A node that stops serving is reported as unhealthy within 15 s.
 HEALTHCHECK --interval=4s --timeout=5s --start-period=30s --retries=2 CMD ["ottla-ready"]
 ENTRYPOINT ["ottla"]

@@ -5,7 +5,7 @@ WORKDIR /service
 COPY requirements.txt .
 RUN pip install --no-cache-dir --quiet -r requirements.txt
 COPY app.py .
-USER ottla
+USER 999:999
 # The base image has a health check for nodes.
 HEALTHCHECK NONE
 CMD ["run", "app:app"]
