@@ -1,4 +1,4 @@
-# Runs the stages of .ci/run, .ci/nightly and .ci/release, and prints their times and the reasons of failures.
+# Runs the stages of .ci/run and .ci/nightly, and prints their times and the reasons of failures.
 set -uo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 

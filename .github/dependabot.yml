@@ -4,6 +4,8 @@ updates:
     directory: /
     schedule:
       interval: weekly
+    cooldown:
+      default-days: 7
     # constraints.txt pins what the tests use. The lower bounds in pyproject.toml are promises to users.
     versioning-strategy: increase-if-necessary
     groups:
@@ -13,6 +15,8 @@ updates:
     directory: /
     schedule:
       interval: monthly
+    cooldown:
+      default-days: 7
     groups:
       actions:
         patterns: ["*"]

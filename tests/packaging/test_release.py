@@ -1,0 +1,70 @@
+"""`.ci/release` builds the files of a release from a commit."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from ottla import __version__
+from tests.tracked import copy_tracked
+
+pytestmark = pytest.mark.level("nightly")
+
+BUILD_S = 600
+NAME = f"ottla-{__version__}"
+PACKAGES = {f"{NAME}-py3-none-any.whl", f"{NAME}.tar.gz", "constraints.txt"}
+TRIMMED_LIBRARIES = """
+import zstandard
+from ottla.console.messages.cel_filter import CelFilter
+print(zstandard.decompress(zstandard.compress(b"zstd")), CelFilter("key.matches('^eu')").is_true_for({"key": "eu-1"}))
+"""
+
+
+def run(folder: Path, *command: str, umask: int = 0o022) -> str:
+    done = subprocess.run(
+        command, cwd=folder, umask=umask, capture_output=True, text=True, timeout=BUILD_S, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def verified_files(dist: Path) -> set[str]:
+    return {line.removesuffix(": OK") for line in run(dist, "sha256sum", "--check", "SHA256SUMS").splitlines()}
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Path:
+    """A repository whose only commit has the files of this working tree."""
+    folder = tmp_path / "checkout"
+    copy_tracked(folder)
+    run(folder, "git", "init")
+    run(folder, "git", "add", ".")
+    run(folder, "git", "-c", "user.name=Test", "-c", "user.email=test@example.org", "commit", "--message", "Release")
+    return folder
+
+
+def test_two_checkouts_give_the_same_packages(checkout: Path, tmp_path: Path) -> None:
+    run(checkout, ".ci/release", "--no-image")
+    other = tmp_path / "other"
+    run(tmp_path, "git", "clone", str(checkout), str(other), umask=0o077)
+    run(other, ".ci/release", "--no-image", umask=0o077)
+    assert verified_files(checkout / "dist") == PACKAGES
+    assert (other / "dist" / "SHA256SUMS").read_text() == (checkout / "dist" / "SHA256SUMS").read_text()
+
+
+def test_uncommitted_changes_are_refused(checkout: Path) -> None:
+    (checkout / "ottla" / "forgotten.py").touch()
+    with pytest.raises(AssertionError, match=r"commit or remove these changes\s+\?\? ottla/forgotten\.py"):
+        run(checkout, ".ci/release", "--no-image")
+
+
+@pytest.mark.needs("docker")
+def test_the_image_has_the_user_of_existing_volumes_and_working_libraries(checkout: Path) -> None:
+    run(checkout, ".ci/release")
+    assert verified_files(checkout / "dist") == {*PACKAGES, f"{NAME}-image.tar.gz"}
+    image = run(checkout, "docker", "load", "--quiet", "--input", f"dist/{NAME}-image.tar.gz").split()[-1]
+    assert json.loads(run(checkout, "docker", "image", "inspect", image))[0]["Config"]["User"] == "999:999"
+    start = ("docker", "run", "--rm", "--network", "none", "--entrypoint")
+    assert run(checkout, *start, "stat", image, "--format", "%u:%g", "/var/lib/ottla") == "999:999\n"
+    assert run(checkout, *start, "python", image, "-c", TRIMMED_LIBRARIES) == "b'zstd' True\n"
