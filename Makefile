@@ -19,7 +19,7 @@ TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
-.PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
 help:            ## list the targets
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
 
@@ -62,12 +62,13 @@ lock: setup      ## update constraints.txt to the newest versions, for setup and
 lowest: setup    ## a few tests with the lowest versions that the wheel takes
 	@$(BIN)/python -m tests.versions.lowest
 
-check: setup     ## lint, types, import contracts, buf lint, tidy
+check: setup     ## lint, types, import contracts, buf lint, workflows, tidy
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports
 	$(BIN)/buf lint
+	$(BIN)/zizmor --quiet --offline .github
 	$(TEST) -q tests/tidy
 
 proto: setup     ## generate ottla/v1 from proto/
@@ -79,6 +80,10 @@ wire: setup      ## generate wire/messages from Kafka's schemas
 
 docs: setup      ## generate what documents take from code: configuration, requests, messages
 	@$(BIN)/python -m docs.generate
+
+site: setup      ## the documentation site, in build/site/html; fails on a broken link
+	@$(INSTALL) --group site
+	@$(BIN)/python -m docs.build_site
 
 screenshots: setup  ## the pictures of docs/console.md; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots

@@ -59,12 +59,14 @@ class AppHost(Protocol):
 class App(Router):
     """Calls handlers with the records of topics. When a handler fails, only later records with the same key wait.
 
+    ```python
     app = ottla.App("billing")
 
     @app.listen("orders")
     async def charge(order: Order) -> None: ...
 
     app.run()
+    ```
     """
 
     test_host: ClassVar[AppHost | None] = None

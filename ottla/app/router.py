@@ -30,12 +30,14 @@ Definition = Callable[[str, Schemas | None], list[HandlerSubscription]]
 class Router:
     """Collects handlers in a module that does not know the app.
 
+    ```python
     router = ottla.Router()
 
     @router.listen("orders")
     async def charge(order: Order) -> None: ...
 
     app.include(router)
+    ```
     """
 
     def __init__(self) -> None:

@@ -32,9 +32,11 @@ class Received(Protocol):
 class Inbox:
     """Tells whether a message is received for the first time, so that its effect happens once.
 
+    ```python
     async with Session.begin() as session:
         if await inbox.first_time(session, message):
             session.add(Payment(...))
+    ```
     """
 
     def __init__(self, group: str, *, keep: Duration = "7d") -> None:

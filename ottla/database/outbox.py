@@ -36,11 +36,13 @@ log = logging.getLogger("ottla")
 class Outbox:
     """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
 
+    ```python
     outbox = Outbox(Database("sqlite:///orders.db"))
 
     with Session.begin() as session:
         session.add(order)
         outbox.add(session, "orders", {"article": "apple"}, key="anna")
+    ```
 
     `outbox.run` sends them, in this process or another one.
     """

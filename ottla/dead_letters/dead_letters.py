@@ -11,9 +11,11 @@ from ottla.dead_letters.open_dead_letters import OpenDeadLetters
 class DeadLetters:
     """Finds records that the handlers of a group have given up, and redrives them.
 
+    ```python
     async with ottla.DeadLetters("billing") as letters:
         found = await letters.find(topic="orders", exception="Timeout")
         await letters.redrive(found)
+    ```
     """
 
     def __init__(self, group: str, *, bootstrap: BootstrapOrConfig = None) -> None:

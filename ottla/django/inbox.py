@@ -14,9 +14,11 @@ from ottla.durations import Duration, milliseconds
 class Inbox:
     """Tells whether a message is received for the first time, so that its effect happens once.
 
+    ```python
     with transaction.atomic():
         if inbox.first_time(message):
             Payment.objects.create(...)
+    ```
     """
 
     def __init__(self, group: str, *, keep: Duration = "7d", using: str = DEFAULT_DB_ALIAS) -> None:

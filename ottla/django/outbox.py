@@ -24,9 +24,11 @@ from ottla.records.record import Header
 class Outbox:
     """Sends records if, and only if, a transaction is committed: at least once, and in order for each key.
 
+    ```python
     with transaction.atomic():
         order.save()
         outbox.add("orders", {"article": "apple"}, key="anna")
+    ```
 
     `ottla.App("shop", lifespan=outbox.running)` sends them, in this process or another one.
     """

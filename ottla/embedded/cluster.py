@@ -24,8 +24,10 @@ MINE = ("node.id", "controller.quorum.voters", "listeners", "log.dir")
 class Embedded:
     """Runs real nodes in a thread of this process.
 
+    ```python
     with ottla.Embedded() as cluster:
         producer = confluent_kafka.Producer({"bootstrap.servers": cluster.kafka})
+    ```
     """
 
     def __init__(

@@ -28,9 +28,11 @@ STANDARD_FILE = re.compile(r"google/(protobuf|type)/[a-z_]+\.proto")
 class SchemaRegistry(Schemas):
     """Reads and writes records with schemas from a registry.
 
+    ```python
     schemas = SchemaRegistry("http://localhost:8081")
     await Decoder(Order, schemas).decode(record.value)
     await schemas.avro(ORDER).encode("orders", order)
+    ```
 
     A schema is fetched once, when the first record needs it. Nothing has to be closed.
     """

@@ -38,10 +38,12 @@ class _OpenApp:
 class TestApp(_OpenApp):
     """Runs an app's handlers on an in-memory cluster with simulated time.
 
+    ```python
     with TestApp(app) as test:
         test.send("orders", [("ann", {"number": 1})])
         test.settle()
         assert not test.read("billing.dead-letters")
+    ```
 
     Retries and dead letters work as on real nodes, which the fixture `ottla_cluster` provides. While a `TestApp` is
     open, all producers and outboxes of the process send to its cluster. Several that are open at the same time share

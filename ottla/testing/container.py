@@ -31,8 +31,10 @@ TELL = f'printf %s "$0" > {ADDRESSES}.new && mv {ADDRESSES}.new {ADDRESSES}'
 class OttlaContainer(DockerContainer):
     """A node in a container, with the methods of Testcontainers' KafkaContainer.
 
+    ```python
     with OttlaContainer() as kafka:
         producer = confluent_kafka.Producer({"bootstrap.servers": kafka.get_bootstrap_server()})
+    ```
 
     Containers in the same network reach it by its name, on port 9092 (Kafka) and 9090 (gRPC). Configure it with
     environment variables: `.with_env("OTTLA_NUM_PARTITIONS", "3")`.

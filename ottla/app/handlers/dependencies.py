@@ -15,11 +15,13 @@ from ottla.app.handlers.parameters import parameters
 class Depends(NamedTuple):
     """Injects a parameter whose value a function creates. FastAPI's `Depends` works, too.
 
+    ```python
     async def connection() -> AsyncIterator[Connection]:
         async with pool.acquire() as found:
             yield found
 
     async def charge(order: Order, db: Annotated[Connection, Depends(connection)]) -> None: ...
+    ```
 
     dependency: a plain or async function or generator, which may have such parameters itself. The code after a `yield`
     runs after the handler; if the handler fails, its exception is raised at the `yield` first. Plain functions run in

@@ -22,8 +22,10 @@ CHECK_FILES_S = 1.0
 class ClientConfig:
     """Tells clients where a cluster is, which CA to trust, and how to log in. Pass it in place of the addresses:
 
+    ```python
     config = ottla.ClientConfig.from_file("admin.toml")
     async with ottla.Producer(config) as producer: ...
+    ```
 
     Clients without it use the file that OTTLA_CLIENT_CONFIG names. Changed files apply to later calls.
     """
