@@ -18,7 +18,7 @@ RELATIVE_LINK = re.compile(r'(?:\]\(|\bsrc="|\bsrcset=")([^)"#:\s]+)[)"#]')
 
 def copy_sources(root: Path, target: Path) -> None:
     """Copy the pages below `root`, and all that they link to. A linked folder without a README.md gets a listing."""
-    pending = [root / "README.md", *root.glob("docs/**/*.md")]
+    pending = [root / "README.md", root / "docs" / "site.css", *root.glob("docs/**/*.md")]
     while pending:
         path = pending.pop()
         copy = target / path.relative_to(root)
