@@ -36,6 +36,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.formats import UnknownFormatError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
@@ -155,7 +156,7 @@ def group_record(data: bytes) -> None:
         key, value = data[1 : 1 + size], data[1 + size :]
         try:
             found = decode_record(key, value or None)
-        except DamagedGroupRecordError:
+        except (DamagedGroupRecordError, UnknownFormatError):
             return
         if found is not None and found.value is not None:
             encode_value(found.value)

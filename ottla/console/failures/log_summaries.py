@@ -13,6 +13,7 @@ from ottla.client.errors import DENIALS, BrokerError
 from ottla.client.group_survey import bounds
 from ottla.client.records import TopicPartition
 from ottla.console.failures.handler_topics import LogTopic
+from ottla.formats import UnknownFormatError
 from ottla.records.record import Record
 from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.retries.core.dead_letter_index import DeadLetterIndex
@@ -128,6 +129,8 @@ class LogSummaries(Generic[SummaryT]):
                 if error.code not in DENIALS:
                     raise
                 coverage.problems.append(str(error))
+            except UnknownFormatError as error:
+                coverage.problems.append(f"{topic.name}: {error}")
             else:
                 found |= summaries
         for where, summary in found.items():
