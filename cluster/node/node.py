@@ -41,7 +41,7 @@ from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
-from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, listeners, open_to_network
+from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, open_to_network
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.security_protocols import insecure_listeners
@@ -106,6 +106,7 @@ class Node:
                 self._cluster_id,
                 self.security.peers,
                 advertised=endpoints[PEER].address,
+                control_port=control_port(config),
             )
             wired = self._machine.wired(network)
             if config.lab_enable and config.console_enable:

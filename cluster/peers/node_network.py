@@ -2,7 +2,7 @@
 
 Raft messages and heartbeats must arrive even when thousands of gRPC clients connect and disconnect (`tcp_streams` has
 the reasons), and small requests cost less than over gRPC. A node asks each peer over gRPC for the port of its TCP
-streams. If that port is unreachable, because a firewall only opens the peer listener, all traffic uses gRPC.
+streams, the control port. If a firewall blocks that port, all traffic uses gRPC.
 """
 
 import asyncio
@@ -25,6 +25,7 @@ from ottla.cluster.peers.network import (
 )
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
+from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.concurrency import run_uncancelled
 from ottla.node_log import get_logger
 
@@ -75,9 +76,12 @@ class NodeNetwork:
         tls: "PeerTls | None" = None,
         *,
         advertised: str = "",
+        control_port: int = 0,
     ) -> None:
-        """listen: the address of the peer listener. advertised: the address at which other nodes reach this node."""
-        self._host = listen.rpartition(":")[0]
+        """listen: the address of the peer listener. advertised: the address at which other nodes reach this node.
+        control_port: the port of the TCP streams; 0 takes any free port.
+        """
+        self._control_endpoint = Endpoint(PEER, listen.rpartition(":")[0], control_port)
         self.grpc = GrpcPeerNetwork(node_id, listen, cluster_id, tls, advertised=advertised)
         self._tcp = TcpStreams(node_id, cluster_id, self.grpc.listener_tls, advertised)
         self._ports: dict[Peer, int] = {}
@@ -90,7 +94,7 @@ class NodeNetwork:
         """Listen for TCP streams and for gRPC."""
         served = _Served(service, self._tcp)
         try:
-            await self._tcp.serve(self._host, served)
+            await self._tcp.serve(self._control_endpoint, served)
             await self.grpc.serve(served)
         except BaseException:
             await run_uncancelled(self.close_network())
@@ -146,7 +150,10 @@ class NodeNetwork:
         # The port is unknown, or the peer has restarted with another one.
         self._ports.pop(peer, None)
         port = int(await self.grpc.call(peer, PORT, b"", PORT_S))
-        stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
+        try:
+            stream = await until_end.enter_async_context(self._tcp.open(peer, port, method, self.grpc.tls_for(peer)))
+        except OSError as error:
+            raise OSError(f"port {port} is unreachable: {str(error) or type(error).__name__}") from None
         self._ports[peer] = port
         return stream
 
@@ -154,10 +161,10 @@ class NodeNetwork:
         """Use gRPC for a while: the peer is alive, but its TCP port is unreachable."""
         self._blocked[peer] = asyncio.get_running_loop().time() + BLOCKED_S
         log.warning(
-            "heartbeats use gRPC, where client requests can delay them: open all ports between the nodes",
+            "heartbeats use gRPC, where client requests can delay them: open the peer's peer.control.port",
             peer=peer.node_id,
             address=peer.address,
-            reason=str(reason) or type(reason).__name__,
+            reason=str(reason),
         )
 
     def _is_blocked(self, peer: Peer) -> bool:

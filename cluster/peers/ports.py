@@ -34,8 +34,9 @@ class SocketSecurity(Protocol):
 class ListeningPort:
     """The TCP port of a listener. It refuses connections until `start_accepting`."""
 
-    def __init__(self, endpoint: Endpoint, security: SocketSecurity | None) -> None:
-        """Bind the port. Raises ListenerError."""
+    def __init__(self, endpoint: Endpoint, security: SocketSecurity | None, setting: str = "listeners") -> None:
+        """Bind the port. setting: the key that chooses it. Raises ListenerError."""
+        self._setting = setting
         self._endpoint = endpoint
         self._security = security
         self._server: asyncio.Server | None = None
@@ -63,7 +64,7 @@ class ListeningPort:
     def _taken(self, error: OSError) -> ListenerError:
         return ListenerError(
             f"the listener {self._endpoint.name} cannot listen on {self._endpoint.address}: {error.strerror}; "
-            f"choose another in `listeners`, or stop what holds it (ss -ltnp)"
+            f"choose another in `{self._setting}`, or stop what holds it (ss -ltnp)"
         )
 
 

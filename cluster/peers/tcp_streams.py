@@ -29,7 +29,7 @@ from ottla.cluster.peers.network import (
 )
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import certified_principal
-from ottla.cluster.settings.endpoints import PEER, Endpoint
+from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
@@ -117,8 +117,8 @@ class TcpStreams:
         self.port = 0
         """The port of this node's streams; 0 before `serve`."""
 
-    async def serve(self, host: str, service: PeerService) -> None:
-        """Listen on a free port. Raises ListenerError."""
+    async def serve(self, endpoint: Endpoint, service: PeerService) -> None:
+        """Listen on the control port. Raises ListenerError."""
 
         async def accepted(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             task = asyncio.current_task()
@@ -138,7 +138,7 @@ class TcpStreams:
                 del self._serving[task]
                 writer.close()
 
-        self._listening = ListeningPort(Endpoint(PEER, host, 0), self._tls)
+        self._listening = ListeningPort(endpoint, self._tls, setting="peer.control.port")
         detect_unreachable_host(self._listening.socket)
         await self._listening.start_accepting(
             lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(READ_AHEAD_BYTES), accepted)

@@ -88,9 +88,19 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             description="Addresses to listen on, as `NAME://host:port,...`. A name with the prefix GRPC or KAFKA is "
             "a client listener of that protocol; HTTP serves health and metrics; PEER is for the other nodes. "
-            "Each node also opens a second port for its peers, which it chooses at startup. Port 0 takes any free port."
+            "PEER also uses `peer.control.port`. Port 0 takes any free port."
         ),
     ] = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080,KAFKA://127.0.0.1:9092,PEER://127.0.0.1:9190"
+    peer_control_port: Annotated[
+        int,
+        Meta(
+            ge=-1,
+            le=65535,
+            description="The second port of the PEER listener, for heartbeats and Raft's messages. Peers ask for it "
+            "and connect to the same number, so do not translate it. 0: any free port. -1: the PEER port + 1000, or "
+            "any free port if PEER is on loopback or has port 0.",
+        ),
+    ] = -1
     advertised_listeners: Annotated[
         str,
         Meta(

@@ -2,6 +2,7 @@
 
 import asyncio
 import random
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import NoReturn
@@ -11,6 +12,7 @@ import structlog
 
 from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, PeerRefusedError, PeerRequestTooLargeError
 from ottla.cluster.peers.node_network import NodeNetwork
+from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.local.ports import free_base_port
@@ -100,7 +102,19 @@ def test_a_node_whose_port_nobody_can_reach_is_spoken_to_over_grpc(monkeypatch: 
         asyncio.run(run())
     assert service.kinds["Raft"] is not TcpStream
     assert len(tried) == 1
-    assert [each["peer"] for each in lines if each["log_level"] == "warning"] == [2]
+    warnings = [(line["peer"], line["reason"]) for line in lines if line["log_level"] == "warning"]
+    assert warnings == [(2, f"port {tried[0]} is unreachable: TimeoutError")]
+
+
+def test_a_control_port_that_is_in_use_is_reported_with_its_setting() -> None:
+    async def run() -> None:
+        with socket.create_server((HOST, 0)) as other_program:
+            port = other_program.getsockname()[1]
+            network = NodeNetwork(1, f"{HOST}:0", lambda: "c", control_port=port)
+            with pytest.raises(ListenerError, match=f"{HOST}:{port}: .* `peer.control.port`"):
+                await network.serve(Echo())
+
+    asyncio.run(run())
 
 
 def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
