@@ -208,7 +208,7 @@ class Broker:
         """Create this node's controller, and the client of the active controller."""
         config, environment = self.config, self.environment
         self.controller = QuorumController(
-            Controller(environment.rng, config.static, random.SystemRandom()),
+            Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
             BrokerLeases(config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node),
             self.metadata,
             self.driver,

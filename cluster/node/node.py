@@ -41,9 +41,18 @@ from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
-from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, open_to_network
+from ottla.cluster.settings.endpoints import (
+    PEER,
+    Endpoint,
+    advertised,
+    control_port,
+    listeners,
+    open_to_network,
+    parse_voters,
+)
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.settings.security_protocols import insecure_listeners
 from ottla.concurrency import run_uncancelled
 from ottla.histogram import Durations
@@ -99,7 +108,7 @@ class Node:
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
             peer_listen = listeners(config)[PEER]
             endpoints = advertised(config, ports, socket.gethostname())
-            self._config = _with_own_voter(config, endpoints)
+            self._config = _completed(config, endpoints)
             network = NodeNetwork(
                 config.node_id,
                 peer_listen.address,
@@ -364,12 +373,13 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
     )
 
 
-def _with_own_voter(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
-    """Complete the settings with the node's own address: without configured voters it is the only voter."""
+def _completed(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
+    """Complete the settings with what follows from the voters. Without any, the node itself is the only voter."""
     if addresses := open_to_network(endpoints[name] for name in insecure_listeners(config)):
         log.warning("reachable from the network without authentication or without encryption", addresses=addresses)
     if not config.alone:
-        return config
+        defaults = replication_defaults(len(parse_voters(config.controller_quorum_voters)), config.static)
+        return msgspec.structs.replace(config, formation_defaults=defaults)
     log.info("neither node.id nor controller.quorum.voters is set: starting a single-node cluster")
     voter = f"{config.node_id}@{endpoints[PEER].address}"
     return msgspec.structs.replace(config, controller_quorum_voters=voter)

@@ -316,6 +316,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         str, Meta(pattern="^(text|json)$", description="The format of log lines: readable text, or JSON for programs.")
     ] = "text"
     static: dict[str, str] = msgspec.field(default_factory=dict)
+    formation_defaults: dict[str, str] = msgspec.field(default_factory=dict)
+    """Broker keys that apply only if this node forms the cluster."""
     listener_overrides: dict[str, dict[str, Any]] = msgspec.field(default_factory=dict)
     ignored_keys: tuple[str, ...] = ()
     """The given settings of Kafka that have no meaning here."""
@@ -339,7 +341,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         return msgspec.structs.replace(self, **changes)
 
 
-NOT_KEYS = ("static", "listener.overrides", "ignored.keys", "warnings")
+NOT_KEYS = ("static", "formation.defaults", "listener.overrides", "ignored.keys", "warnings")
 """The fields of `NodeConfig` that collect other keys."""
 _FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
 

@@ -141,7 +141,8 @@ class TopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dotted):
             le=INT32_MAX,
             description="A write with acks=all is accepted and acknowledged only while at least this many replicas "
             "are in sync, the leader included. With 2 of 3 replicas, an acknowledged record survives the "
-            "loss of any one node.",
+            "loss of any one node. A cluster that is formed with three or more voters starts with 2, unless "
+            "default.replication.factor is below 3.",
         ),
     ] = 1
     records_check_enable: Annotated[
@@ -206,7 +207,13 @@ class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         bool, Meta(description="Gradually return leadership to preferred replicas.")
     ] = True
     default_replication_factor: Annotated[
-        int, Meta(ge=1, le=32767, description="The replication factor of topics that are created without one.")
+        int,
+        Meta(
+            ge=1,
+            le=32767,
+            description="The replication factor of topics that are created without one. A cluster that is "
+            "formed with three or more voters starts with 3.",
+        ),
     ] = 1
     follower_replication_throttled_rate: Annotated[
         int,

@@ -18,7 +18,7 @@ from ottla.lab.interceptor import Interceptions
 from ottla.lab.known_state import state_of
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
 from ottla.lab.pausable_loop import PausableLoop
-from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, safe_defaults, voters
+from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, voters
 from ottla.local.ports import free_base_port
 from ottla.local.security_files import SecurityFiles
 
@@ -71,7 +71,6 @@ class EmbeddedNodes:
                 "controller.quorum.voters": voters(base, count),
                 "listeners": f"GRPC://{address.grpc},KAFKA://{address.kafka},PEER://{peer}",
                 "log.dir": str(folder / f"node{node}") if folder else "memory",
-                **safe_defaults(count),
                 **QUICK,
                 **(security.node_settings(node, ("GRPC", "KAFKA", "PEER")) if security else {}),
                 **settings,

@@ -200,7 +200,8 @@ class SimCluster:
 
     def __init__(self, seed: int, nodes: int = 3, *, lag_time_max_ms: int | None = None, **settings: Any) -> None:
         self.seed = seed
-        self._settings = settings
+        self.settings = settings
+        """Fields of `NodeConfig` for the nodes that start from now on."""
         self.size = nodes
         self.rng = self.stream("world")
         self.network = SimNetwork(self.stream("network"))
@@ -226,7 +227,7 @@ class SimCluster:
     def config(self, node: SimNode) -> NodeConfig:
         """Return a node's settings, with the current addresses of the voters."""
         voters = ",".join(f"{each}@{self.address(each)}" for each in node.voters)
-        return NodeConfig(node_id=node.node_id, controller_quorum_voters=voters, static=self.static, **self._settings)
+        return NodeConfig(node_id=node.node_id, controller_quorum_voters=voters, static=self.static, **self.settings)
 
     def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
         """Return the disk and the clock for a starting node. A subclass may wrap them."""

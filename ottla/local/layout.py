@@ -159,7 +159,6 @@ def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, 
         "listeners": listeners,
         "log.dir": str(node.folder / f"node{node.node_id}"),
         "safe.stop.timeout.ms": 0,
-        **safe_defaults(nodes),
         **settings,
     }
 
@@ -167,10 +166,3 @@ def _values(node: LocalNode, base_port: int, nodes: int, settings: Mapping[str, 
 def voters(base_port: int, nodes: int) -> str:
     """Return all nodes in the format of `controller.quorum.voters`."""
     return ",".join(f"{node}@{HOST}:{base_port + PEER_OFFSET + node}" for node in range(1, nodes + 1))
-
-
-def safe_defaults(nodes: int) -> dict[str, int]:
-    """Return defaults with which topics survive the loss of a node, if there are enough nodes."""
-    if nodes < 3:
-        return {}
-    return {"default.replication.factor": 3, "min.insync.replicas": 2}

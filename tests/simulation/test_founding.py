@@ -367,3 +367,19 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
         await equal_logs(cluster, 1)
 
     _run(work)
+
+
+@pytest.mark.parametrize(("is_new", "expected"), [(True, "3"), (False, None)])
+def test_formation_defaults_change_only_a_new_cluster(is_new: bool, expected: str | None) -> None:
+    async def work(cluster: SimCluster) -> None:
+        if not is_new:
+            await cluster.found()
+            for node in cluster.nodes:
+                await node.kill()
+        cluster.settings["formation_defaults"] = {"default.replication.factor": "3"}
+        await cluster.found()
+        await until(lambda: all(_serves(node) for node in cluster.nodes), MENDED_S, "three brokers")
+        factors = [broker.image.cluster_config.get("default.replication.factor") for broker in cluster.brokers()]
+        assert factors == 3 * [expected]
+
+    _run(work)

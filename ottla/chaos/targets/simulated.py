@@ -20,6 +20,7 @@ from ottla.client.randomness import SEEDS
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.settings.node_config import NodeConfig, load
+from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.recovery import continue_as_only_voter
@@ -27,7 +28,6 @@ from ottla.kraft.store import RaftStore
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
-from ottla.local.layout import safe_defaults
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 
@@ -44,7 +44,7 @@ class _ImpairedCluster(SimCluster):
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:
         super().__init__(seed, scenario.nodes)
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
-        settings = {"offsets.topic.num.partitions": 2, **safe_defaults(self.size), **self.static}
+        settings = {"offsets.topic.num.partitions": 2, **replication_defaults(self.size, self.static), **self.static}
         assignments = [f"{key}={value}" for key, value in (settings | scenario.node_settings).items()]
         self._config = load(None, {}, assignments)
 
