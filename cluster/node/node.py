@@ -108,6 +108,7 @@ class Node:
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
             peer_listen = listeners(config)[PEER]
             endpoints = advertised(config, ports, socket.gethostname())
+            self.security.check_advertised_hosts(endpoints)
             self._config = _completed(config, endpoints)
             network = NodeNetwork(
                 config.node_id,

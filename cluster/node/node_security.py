@@ -1,6 +1,7 @@
 """Creates the security of a node's listeners from its settings, and renews their certificates while it runs."""
 
 import asyncio
+from collections.abc import Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -90,6 +91,12 @@ class NodeSecurity:
 
         own = listener_config(config, PEER, protocol)
         return PeerTls(config.node_id, own, listens=protocol.uses_tls, migrates=config.peer_tls_migration)
+
+    def check_advertised_hosts(self, advertised: Mapping[str, Endpoint]) -> None:
+        """Warn of each client listener whose certificate does not match its advertised address."""
+        for name, listener in self.listeners.items():
+            if listener.tls is not None:
+                listener.tls.check_advertised_host(advertised[name].host)
 
     def enforce_quotas(self, quotas: AddressQuotas) -> None:
         """Apply the quotas of addresses to new connections from now on."""

@@ -92,18 +92,21 @@ def control_port(config: NodeConfig) -> int:
 def advertised(config: NodeConfig, bound_ports: dict[str, int], host_name: str) -> dict[str, Endpoint]:
     """Return the advertised addresses: `advertised.listeners`, or else the listener itself with its bound port.
 
-    A listener on all addresses advertises the machine's name. The PEER listener instead uses the node's name in
-    controller.quorum.voters. A standalone node advertises 127.0.0.1: this is how clients on its machine reach it, also
-    through the published ports of a container, whose name they cannot resolve.
+    A listener on all addresses advertises the node's name in controller.quorum.voters, which an operator also puts
+    into the certificates. It advertises the machine's name if the list has none, and to clients also if the list has a
+    loopback address. A standalone node advertises 127.0.0.1: this is how clients on its machine reach it, also through
+    the published ports of a container, whose name they cannot resolve.
     """
     if config.alone:
         host_name = "127.0.0.1"
     endpoints = parse_endpoints("advertised.listeners", config.advertised_listeners)
-    names = {PEER: _own_name(config) or host_name}
+    peer_name = _own_name(config) or host_name
+    client_name = host_name if is_loopback(peer_name) else peer_name
     found = {}
     for name, endpoint in listeners(config).items():
-        everywhere = endpoint.host in {"0.0.0.0", "[::]"}
-        host = names.get(name, host_name) if everywhere else endpoint.host
+        host = endpoint.host
+        if host in {"0.0.0.0", "[::]"}:
+            host = peer_name if name == PEER else client_name
         port = bound_ports.get(name, endpoint.port)
         found[name] = endpoints.get(name) or Endpoint(name, host, port)
     unknown = set(endpoints) - set(found)

@@ -105,7 +105,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         str,
         Meta(
             description="Addresses for clients and peers, as `NAME://host:port,...`. A listener that is not named "
-            "here advertises its own address. A client gets the addresses of the listener that it is connected to."
+            "here advertises its own address; in place of 0.0.0.0, the node's host in `controller.quorum.voters`, or "
+            "else the machine's name. A client gets the addresses of the listener that it is connected to."
         ),
     ] = ""
     listener_security_protocol_map: Annotated[

@@ -1,5 +1,6 @@
 """Parses and checks keys and certificates, and hands them to OpenSSL. Import it only when TLS is configured."""
 
+import ipaddress
 import os
 import re
 import ssl
@@ -126,6 +127,15 @@ def alternative_names(certificate: x509.Certificate) -> list[str]:
     except (x509.ExtensionNotFound, x509.DuplicateExtension, x509.UnsupportedGeneralNameType, ValueError):
         return []
     return [*found.get_values_for_type(x509.DNSName), *map(str, found.get_values_for_type(x509.IPAddress))]
+
+
+def is_valid_for(certificate: x509.Certificate, host: str) -> bool:
+    """Return whether a client accepts the certificate for a host name or IP address (RFC 9525)."""
+    try:
+        matching = {str(ipaddress.ip_address(host.strip("[]")))}
+    except ValueError:
+        matching = {host.lower(), f"*.{host.lower().partition('.')[2]}"}
+    return not matching.isdisjoint(name.lower() for name in alternative_names(certificate))
 
 
 def _check_valid(certificate: x509.Certificate, origin: str, now_s: float) -> None:

@@ -13,7 +13,7 @@ from cryptography import x509
 
 from ottla.callbacks import Callbacks
 from ottla.certificates.errors import CertificateError
-from ottla.certificates.key_material import KeyMaterial, expiry_s
+from ottla.certificates.key_material import KeyMaterial, alternative_names, expiry_s, is_valid_for
 from ottla.certificates.pem_sources import PemTexts
 from ottla.clock import real_time
 from ottla.cluster.counters import TlsCounters
@@ -86,6 +86,18 @@ class ListenerTls:
     def abort_handshakes(self) -> None:
         """Close the connections that are not established: the listener stops."""
         self._acceptor.abort_handshakes()
+
+    def check_advertised_host(self, host: str) -> None:
+        """Warn if the certificate lacks the host. That is no error: a proxy may have a certificate of its own."""
+        certificate = self._loaded.material.chain[0]
+        if not is_valid_for(certificate, host):
+            log.warning(
+                "the certificate lacks the advertised host, so clients will refuse it",
+                listener=self.name,
+                host=host,
+                certificate_names=",".join(alternative_names(certificate)),
+                hint="set advertised.listeners, or add the host to the certificate; see docs/tls.md",
+            )
 
     def principal_of(self, certificate: bytes) -> str:
         """Return the principal of a verified certificate. Raises CertificateError if it is refused."""

@@ -49,7 +49,7 @@ def test_advertised_endpoints_default_to_the_listeners() -> None:
         config("GRPC://0.0.0.0:0,PEER://a:2,GRPC_X://b:3", "GRPC_X://outside:4"), {"GRPC": 1234}, "machine"
     )
     assert {name: each.address for name, each in told.items()} == {
-        "GRPC": "machine:1234",
+        "GRPC": "a:1234",
         "PEER": "a:2",
         "GRPC_X": "outside:4",
     }
@@ -127,3 +127,12 @@ def test_the_control_port_is_derived_where_a_firewall_may_need_it(peer: str, set
 def test_an_impossible_control_port_is_refused(listeners: str) -> None:
     with pytest.raises(ConfigurationError, match=r"set peer\.control\.port"):
         control_port(NodeConfig(listeners=listeners))
+
+
+@pytest.mark.parametrize(
+    ("voters", "client_host", "peer_host"),
+    [("1@a.example:1", "a.example", "a.example"), ("2@b:1", "machine", "machine"), ("1@[::1]:1", "machine", "[::1]")],
+)
+def test_clients_get_the_name_in_the_voters_if_they_can_use_it(voters: str, client_host: str, peer_host: str) -> None:
+    endpoints = advertised(NodeConfig(controller_quorum_voters=voters, listeners="HTTP://:1,PEER://:2"), {}, "machine")
+    assert (endpoints["HTTP"].host, endpoints["PEER"].host) == (client_host, peer_host)

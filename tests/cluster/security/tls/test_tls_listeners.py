@@ -391,3 +391,25 @@ def test_a_plain_peer_listener_next_to_logins_or_acls_is_reported(certs: Certifi
         with patch("ottla.cluster.node.node_security.log") as log:
             secured(certs, "KAFKA", setting, listeners, "allow.insecure.listeners=true")
         assert log.warning.call_count == warnings
+
+
+@pytest.mark.parametrize(
+    ("host", "is_reported"),
+    [
+        ("Node1.example.org", False),
+        ("node1.brokers.example.org", False),
+        ("[0::1]", False),
+        ("node1", True),
+        ("a.b.brokers.example.org", True),
+        ("10.0.0.1", True),
+    ],
+)
+def test_an_advertised_host_that_the_certificate_lacks_is_reported(
+    tmp_path: Path, host: str, is_reported: bool
+) -> None:
+    certs = new_certificates(tmp_path / "named")
+    certs.create_node(1, ["node1.example.org", "*.brokers.example.org"])
+    security = NodeSecurity(load(None, {}, settings_of(certs, "KAFKA")))
+    with patch.object(listener_tls, "log") as log:
+        security.check_advertised_hosts({"KAFKA": Endpoint("KAFKA", host, 9092)})
+    assert [call.kwargs["host"] for call in log.warning.call_args_list] == is_reported * [host]
