@@ -93,6 +93,7 @@ class LogDirectory:
     async def open(cls, disk: Disk, *, node_id: int, cluster_id: str | None = None) -> "LogDirectory":
         """Lock the folder and check that it belongs to this node. This loads no logs.
 
+        cluster_id: the folder must belong to this cluster or to none. It is not recorded, because it may be mistyped.
         Raises DataDirectoryError (in use, not writable, another node's or cluster's), UnreadableFileError.
         """
         try:
@@ -103,7 +104,12 @@ class LogDirectory:
                 "folder"
             ) from error
         try:
-            meta = await _claim(disk, node_id, cluster_id)
+            meta = await _claim(disk, node_id, None)
+            if cluster_id is not None and meta.cluster_id not in (None, cluster_id):
+                raise DataDirectoryError(
+                    f"the data directory belongs to cluster {meta.cluster_id}, but cluster.id is {cluster_id}; check "
+                    "cluster.id and log.dir"
+                )
             was_clean = disk.exists(CLEAN_FILE)
             # Remove it durably before anything is loaded: a crash while loading is not a clean shutdown
             # (KAFKA-10471).

@@ -186,7 +186,7 @@ class ClusterJoiner:
         if self._driver.node.last_index:
             self._controller.emptied = frozenset(node for node, each in heard.items() if each.is_new)
             return await self._join({node: self._found_at.get(node, "") for node in heard})
-        match next_step(self.introduction(), heard):
+        match next_step(self.introduction(), heard, is_pinned=self._incarnation.is_pinned):
             case FormCluster():
                 log.info("forming a cluster", node=self._me.node_id, voters=sorted(self._me.listed))
                 self._driver.create_cluster(self._me.address)

@@ -46,12 +46,17 @@ class RetryJoin(NamedTuple):
     reason: str
 
 
-def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> FormCluster | JoinCluster | RetryJoin:
-    """Return the next step. heard: the answers of this round, by the id that was asked."""
+def next_step(
+    own: NodeIntroduction, heard: Mapping[int, NodeIntroduction], *, is_pinned: bool = False
+) -> FormCluster | JoinCluster | RetryJoin:
+    """Return the next step. heard: the answers of this round, by the id that was asked. is_pinned: the node has its
+    cluster id from its settings.
+    """
     answers = {node: each for node, each in heard.items() if each.node_id == node != own.node_id}
     members = {node: each for node, each in answers.items() if not each.is_new}
     if own.cluster_id:
-        members = {node: each for node, each in members.items() if each.cluster_id in ("", own.cluster_id)}
+        # A member without an id may be forming another cluster.
+        members = {node: each for node, each in members.items() if each.cluster_id == own.cluster_id}
     clusters = {each.cluster_id for each in members.values() if each.cluster_id}
     if len(clusters) > 1:
         return RetryJoin(_describe_conflict(members))
@@ -59,7 +64,7 @@ def next_step(own: NodeIntroduction, heard: Mapping[int, NodeIntroduction]) -> F
         newest = max(each.recoveries for each in members.values())
         return JoinCluster(tuple(sorted(node for node, each in members.items() if each.recoveries == newest)))
     if own.cluster_id:
-        return RetryJoin(_none_of_ours(own, answers))
+        return RetryJoin(_none_of_ours(own, answers, is_pinned=is_pinned))
     return _found_or_wait(own, answers)
 
 
@@ -73,6 +78,11 @@ def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction
             f"{nodes(missing)}, or correct the list"
         )
     for node in others:
+        if answers[node].cluster_id:
+            return RetryJoin(
+                f"node {node} belongs to cluster {answers[node].cluster_id}, by its cluster.id or its data directory, "
+                f"so no new cluster is created. Start a voter of that cluster, or restore a backup"
+            )
         if sorted(answers[node].voters) != sorted(own.voters):
             return RetryJoin(
                 f"node {own.node_id} has the voters {_ids(own.voters)} in controller.quorum.voters, node {node} has "
@@ -93,9 +103,15 @@ def _describe_conflict(members: Mapping[int, NodeIntroduction]) -> str:
     )
 
 
-def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> str:
-    others = sorted({each.cluster_id for each in answers.values() if each.cluster_id})
+def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction], *, is_pinned: bool) -> str:
+    others = sorted({each.cluster_id for each in answers.values()} - {"", own.cluster_id})
     there = f"; those that answer belong to {', '.join(others)}" if others else ""
+    if is_pinned:
+        return (
+            f"node {own.node_id} has cluster.id {own.cluster_id}, and no node with that cluster's metadata answers"
+            f"{there}. Start one of its voters, or restore a backup. To create a new, empty cluster instead, remove "
+            f"cluster.id on all nodes"
+        )
     return (
         f"the data directory of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers"
         f"{there}. Start one of its voters, correct controller.quorum.voters, or give this node an empty directory"

@@ -41,8 +41,13 @@ class Incarnation:
 
     @property
     def cluster_id(self) -> str:
-        """The id of this node's cluster, from its data directory or else from its metadata; "" for a new node."""
-        return self._directory.meta.cluster_id or self._metadata.image.cluster_id
+        """The id of this node's cluster, from its data directory, its settings or its metadata; "" for a new node."""
+        return self._directory.meta.cluster_id or self._config.cluster_id or self._metadata.image.cluster_id
+
+    @property
+    def is_pinned(self) -> bool:
+        """Whether the setting `cluster.id` names the cluster."""
+        return bool(self._config.cluster_id)
 
     @property
     def metadata_level(self) -> int:
@@ -53,7 +58,7 @@ class Incarnation:
         """Return the broker's registration request for the controller."""
         return RegisterBrokerRequest(
             node_id=self.node_id,
-            cluster_id=self._directory.meta.cluster_id or "",
+            cluster_id=self._directory.meta.cluster_id or self._config.cluster_id,
             incarnation=self._id,
             listeners={
                 name: records.BrokerEndpoint(endpoint.host, endpoint.port)

@@ -75,6 +75,14 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "able to run an older release. `ottla cluster raise-level` changes it later.",
         ),
     ] = LATEST_METADATA_LEVEL
+    cluster_id: Annotated[
+        str,
+        Meta(
+            pattern=r"^([A-Za-z0-9_-]{22})?$",
+            description="The id of an existing cluster, as `ottla cluster describe` shows it. With it, the node never "
+            "forms a cluster, and joins only this one. Leave it empty until the cluster has been formed.",
+        ),
+    ] = ""
     process_roles: Annotated[
         str,
         Meta(

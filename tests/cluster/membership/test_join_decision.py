@@ -49,6 +49,8 @@ def test_an_answer_of_another_node_at_that_address_counts_for_nothing() -> None:
         (new(1), (new(2, 1, 2), new(3)), "node 2 has 1, 2"),
         (new(4), (new(1), new(2), new(3)), "nodes 1, 2 and 3 will create"),
         (new(1), (member(2, "A"), member(3, "B")), "node 2 to A, node 3 to B"),
+        (new(1), (new(2), new(3, cluster_id="A")), "node 3 belongs to cluster A"),
+        (new(1, cluster_id="A"), (member(2, ""), new(3)), "belongs to cluster A, and no node of it"),
         (new(1, cluster_id="A"), (new(2), new(3)), "belongs to cluster A, and no node of it"),
         (new(1, cluster_id="A"), (member(2, "B"), new(3)), "those that answer belong to B"),
     ],

@@ -114,3 +114,8 @@ def test_a_value_means_the_same_in_every_source(values: dict[str, int], seed: in
     assert load(None, environment, [*LEAST, *rest]) == config
     for key, value in values.items():
         assert getattr(config, key.replace(".", "_")) == value
+
+
+def test_a_cluster_id_of_the_wrong_form_is_refused() -> None:
+    with pytest.raises(ConfigurationError, match=r"cluster\.id = 'production'.*`ottla cluster describe`"):
+        load(None, {}, ["cluster.id=production"])
