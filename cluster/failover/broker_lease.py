@@ -79,7 +79,7 @@ class BrokerLease:
         self.on_stop_answer: Callbacks[str] = Callbacks()
         """Runs with the controller's answer after `ask_to_stop`: what this broker must wait for, or ""."""
         self._gave_up = False
-        self._full = False
+        self.is_disk_full = False
         self._behind = False
         self.is_disk_stalled = False
         self._soon = asyncio.Event()
@@ -150,7 +150,7 @@ class BrokerLease:
 
     def disk_full(self, full: bool) -> None:
         """Report whether the disk is full, so that brokers with free space take over leadership."""
-        self._full = full
+        self.is_disk_full = full
         self._soon.set()
 
     def cannot_follow(self, behind: bool) -> None:
@@ -304,7 +304,7 @@ class BrokerLease:
             metadata_offset=self._metadata.image.offset,
             wants_shutdown=self._leaving,
             wants_fence=self._wants_fence,
-            full=self._full,
+            full=self.is_disk_full,
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,
         )

@@ -54,6 +54,11 @@ class Readiness:
         """Return why the node does not serve clients; "" when it does."""
         return next((check.reason for check in self.checks() if check.reason), "")
 
+    @property
+    def is_disk_full(self) -> bool:
+        """Whether the node's replicas accept no records. The node stays ready, because it serves reads."""
+        return self._lease.is_disk_full
+
     def startup_reason(self) -> str:
         """Return why the node's start is not complete, so that no other node should stop yet. Once that is "", it stays
         so: a later lag must not make a supervisor restart the node.

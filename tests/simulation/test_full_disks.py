@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from ottla.cluster.listeners.http.health import ReadyPage, ReadyStatePage
 from ottla.cluster.replication.disk_guard import FILLED_BYTES_S, POLL_MAX_S, POLL_S, RESERVE_BYTES
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
@@ -172,6 +173,35 @@ def test_a_deletion_on_the_leader_frees_a_followers_full_disk() -> None:
         await asyncio.sleep(5.0)
         await broker.delete_records.delete(ANYBODY, TOPIC, 0, -1)
         await until(lambda: len(partition.leader().isr) == 3, 60.0, "a full ISR")
+        await cluster.stop()
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("page_type", [ReadyPage, ReadyStatePage])
+def test_the_health_page_warns_of_a_full_disk(page_type: type[ReadyPage | ReadyStatePage]) -> None:
+    async def run() -> None:
+        cluster = await start(1)
+        node = cluster.node(2)
+        assert node.broker is not None
+        readiness = node.broker.readiness
+        readiness.opened()
+
+        async def status_and_warning() -> tuple[int, bool]:
+            response = await page_type(readiness).get(None)  # type: ignore[arg-type]
+            return response.status, b'"warning":"the disk is full' in b"".join(response.body)
+
+        assert await status_and_warning() == (200, False)
+        fill(node)
+        await asyncio.sleep(POLL_MAX_S)
+        assert await status_and_warning() == (200, True)
+        fill_up(node)
+        await retain(cluster, 1_000_000)
+        await until(lambda: readiness.reason, 30.0, "the end of readiness")
+        assert await status_and_warning() == (503, True)
+        node.disk.capacity = None
+        await until(lambda: not readiness.reason and not readiness.is_disk_full, 30.0, "its return")
+        assert await status_and_warning() == (200, False)
         await cluster.stop()
 
     simulate(run())

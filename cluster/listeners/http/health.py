@@ -48,7 +48,7 @@ class ReadyStatePage:
     async def get(self, _request: HttpRequest, /) -> HttpResponse:
         """Return 200 or 503, without a reason."""
         is_ready = self._readiness is not None and not self._readiness.reason
-        return json(200 if is_ready else 503, {"ready": is_ready})
+        return json(200 if is_ready else 503, {"ready": is_ready, **_warning(self._readiness)})
 
 
 class ReadyPage:
@@ -61,4 +61,11 @@ class ReadyPage:
         """Return the checks. `reason` is that of the first failed one; `checks` has all by name."""
         reason = self._readiness.reason
         checks = {check.name: {"ok": not check.reason, "reason": check.reason} for check in self._readiness.checks()}
-        return json(503 if reason else 200, {"ready": not reason, "reason": reason, "checks": checks})
+        body = {"ready": not reason, "reason": reason, **_warning(self._readiness), "checks": checks}
+        return json(503 if reason else 200, body)
+
+
+def _warning(readiness: Readiness | None) -> dict[str, str]:
+    if readiness is None or not readiness.is_disk_full:
+        return {}
+    return {"warning": "the disk is full: this node's replicas accept no records until you free some space"}
