@@ -39,6 +39,17 @@ def find_chromium() -> str:
     return find_program("chromium") or find_program("chromium-browser") or ""
 
 
+def find_cgroup_root() -> str:
+    """Return the folder at which the control groups of version 2 are mounted, or "" if this user cannot write there."""
+    folders = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"))
+    return next((str(folder) for folder in folders if os.access(folder / "cgroup.subtree_control", os.W_OK)), "")
+
+
+def _can_boot_hosts() -> bool:
+    has_python = succeeds("/usr/bin/python3", "-c", "import ensurepip, tomllib")
+    return has_python and bool(find_cgroup_root()) and _installed("systemctl", "curl", "openssl", "ps")
+
+
 def _has_docker() -> bool:
     return succeeds("docker", "info") and (succeeds("docker", "compose", "version") or _installed("docker-compose"))
 
@@ -62,6 +73,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "ruby": partial(_installed, "ruby", "grpc_tools_ruby_protoc"),
     "rust": partial(_installed, "cargo"),
     "shared": SHARED.exists,
+    "systemd": _can_boot_hosts,
 }
 
 

@@ -15,6 +15,7 @@ NIGHTLY = {
     "grpc-clients": r"compat/(messaging|proxies)/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "compose": r"integration/operations/",
+    "hosts": r"integration/hosts/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
     "upgrade": r"integration/upgrade/",

@@ -18,7 +18,9 @@ from tests.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("nightly")
 
 DOCS = Path(__file__).parents[3] / "docs"
-PAGES = [DOCS / "OPERATIONS.md", *sorted((DOCS / "operations").glob("*.md"))]
+# tests/integration/hosts runs these pages.
+FOR_HOSTS = {DOCS / "operations" / "hosts.md", DOCS / "operations" / "backup.md"}
+PAGES = [DOCS / "OPERATIONS.md", *sorted(set((DOCS / "operations").glob("*.md")) - FOR_HOSTS)]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
