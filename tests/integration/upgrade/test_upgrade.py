@@ -91,6 +91,8 @@ class MixedNodes:
 def nodes(tmp_path: Path) -> Iterator[MixedNodes]:
     """The nodes of a new cluster with the oldest metadata level."""
     settings = {"initial.metadata.level": str(MIN_METADATA_LEVEL), "safe.stop.timeout.ms": "60000"}
+    # The earliest version forms a cluster with one replica by default.
+    settings |= {"default.replication.factor": "3", "min.insync.replicas": "2"}
     base_port = free_base_port(3, random.Random())
     nodes = MixedNodes(LocalCluster.init(tmp_path / "cluster", base_port=base_port, settings=settings))
     yield nodes
