@@ -95,18 +95,8 @@ class DataCenter:
 
     def download_wheels(self) -> None:
         """Get Ottla's dependencies for the hosts' Python."""
-        pip = [
-            sys.executable,
-            "-m",
-            "pip",
-            "--python",
-            "/usr/bin/python3",
-            "download",
-            "--quiet",
-            "--dest",
-            self.wheels,
-        ]
-        wanted = ["--constraint", ROOT / "constraints.txt", "setuptools", f"{self.home}/ottla[console]"]
+        pip = [sys.executable, "-m", "pip", "--python=/usr/bin/python3", "download", "-q", f"--dest={self.wheels}"]
+        wanted = [f"--constraint={ROOT}/constraints.txt", "setuptools", f"{self.home}/ottla[console]"]
         subprocess.run([*pip, *wanted], check=True, timeout=COMMAND_S)
 
     def run(self, script: str, *, check: bool = True) -> str:
