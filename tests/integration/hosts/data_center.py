@@ -34,9 +34,9 @@ table inet firewall {{
 """
 STAND_INS = {
     "ssh": """init=$(cat "$(dirname "$0")/${1#root@}.pid"); shift
-exec nsenter --target $init --all env -i -C /root HOME=/root PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -c "$*"
+exec nsenter --target $init --all env -i -C /home HOME=/home PATH=/usr/local/bin:/usr/sbin:/usr/bin bash -c "$*"
 """,
-    "scp": """target=${!#}; path=${target#*:}; [[ $path == /* ]] || path=/root/$path
+    "scp": """target=${!#}; path=${target#*:}; [[ $path == /* ]] || path=/home/$path
 exec cp "${@:1:$#-1}" "/proc/$(cat "$(dirname "$0")/$(echo "${target%%:*}" | cut -d@ -f2).pid")/root$path"
 """,
 }
@@ -138,9 +138,11 @@ class DataCenter:
         folder.mkdir(parents=True)
         cgroup.mkdir(parents=True)
         (folder / "hosts").write_text(HOSTS_FILE)
+        # The host ends with this process, even if that is killed.
+        until_exit = ["setpriv", "--pdeathsig", "KILL"]
         namespaces = ["unshare", "--net", "--mount", "--uts", "--ipc", "--pid", "--kill-child"]
         boot = [Path(__file__).with_name("boot_host"), folder, cgroup, self.wheels]
-        host = subprocess.Popen([*namespaces, *boot], stdin=subprocess.DEVNULL)
+        host = subprocess.Popen([*until_exit, *namespaces, *boot], stdin=subprocess.DEVNULL)
         self._hosts.append(host)
         until(lambda: host.poll() is not None or _init_of(host), "systemd")
         assert host.poll() is None
