@@ -9,27 +9,19 @@ import pytest
 from typer.testing import CliRunner
 
 from ottla.cli.main.program import app
-from tests.integration.groups_lab import until
 from tests.integration.security.login_node import LoginNode
 from tests.integration.security.tls_cluster import write_toml
 from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
-OLDER_RELEASE = """
-from ottla.kraft.metadata import cluster_state
-cluster_state.LATEST_METADATA_LEVEL = 1
-import runpy
-runpy.run_module("ottla", run_name="__main__")
-"""
-
 
 def test_logins_are_enabled_on_a_cluster_at_metadata_level_1(tmp_path: Path) -> None:
     node = LoginNode(tmp_path)
     secured = node.node.settings()
     plain = {key: secured[key] for key in ("node.id", "controller.quorum.voters", "listeners", "log.dir")}
-    write_toml(node.node.config, plain)
-    with subprocess.Popen([sys.executable, "-c", OLDER_RELEASE, "server", "--config", node.node.config]) as older:
+    write_toml(node.node.config, plain | {"initial.metadata.level": 1})
+    with subprocess.Popen([sys.executable, "-m", "ottla", "server", "--config", node.node.config]) as older:
         try:
             command(node, "cluster", "check", "--wait", f"{LIMIT_S}s")
             command(node, "topics", "create", "orders")
@@ -42,11 +34,9 @@ def test_logins_are_enabled_on_a_cluster_at_metadata_level_1(tmp_path: Path) -> 
     }
     write_toml(node.node.config, secured | both)
     try:
-        # The operator has forgotten the first step.
-        node.local.start(1)
-        asyncio.run(until(lambda: "raise-level 2" in node.node.log.read_text(), "the node names the missing step"))
-        command(node, "cluster", "raise-level", "2")
+        # The operator has not raised the level.
         asyncio.run(node.local.up())
+        assert "metadata level raised, because logins need it" in node.node.log.read_text()
         command(node, "users", "create", "anna", "--password-file", str(node.password_file))
         command(node, "acls", "add", "--allow", "User:anna", "--producer", "--topic", "orders")
         node.local.down()

@@ -113,6 +113,7 @@ COMMANDS = {
 
 MENTIONED = {
     "ottla chaos run",
+    "ottla cluster raise-level",
     "ottla simulate",
     "ottla dead-letters list",
     "ottla groups describe --members",
