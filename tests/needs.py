@@ -20,9 +20,10 @@ SKIP_PREFIX = "needs "
 
 
 def find_program(name: str) -> str | None:
-    """Return the path of a program. Also searches the folders that Debian keeps off a user's PATH."""
-    folders = [os.environ["PATH"], "/usr/sbin", *map(str, sorted(Path("/usr/lib/postgresql").glob("*/bin")))]
-    return shutil.which(name, path=os.pathsep.join(folders))
+    """Return a program's path. Also searches the folders of `.ci/install`, and those that PATH lacks on Debian."""
+    from_conda = sorted(ROOT.glob(".venv/kube*/bin"))
+    folders = [*from_conda, os.environ["PATH"], "/usr/sbin", *sorted(Path("/usr/lib/postgresql").glob("*/bin"))]
+    return shutil.which(name, path=os.pathsep.join(map(str, folders)))
 
 
 def succeeds(*command: str) -> bool:
@@ -63,6 +64,8 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "haproxy": partial(_installed, "haproxy"),
     "java": partial(_installed, "java", "javac", "mvn"),
     "jq": partial(_installed, "jq"),
+    "kubectl": partial(_installed, "kubectl"),
+    "kubernetes": partial(_installed, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"),
     "loop-devices": can_mount,
     "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
     "nginx": partial(_installed, "nginx"),

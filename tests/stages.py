@@ -16,6 +16,7 @@ NIGHTLY = {
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "compose": r"integration/operations/",
     "hosts": r"integration/hosts/",
+    "kubernetes": r"integration/kubernetes/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
     "upgrade": r"integration/upgrade/",

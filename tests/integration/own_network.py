@@ -8,7 +8,7 @@ import functools
 import os
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -26,8 +26,10 @@ table inet cuts {
 """
 
 
-def in_own_network(test: Callable[[Path], None]) -> Callable[[Path], None]:
-    """Run a test in its own network namespace."""
+def in_own_network(
+    test: Callable[[Path], None], namespaces: Sequence[str] = (), limit_s: float = LIMIT_S
+) -> Callable[[Path], None]:
+    """Run a test in its own network namespace. namespaces: further options of `unshare`."""
 
     @functools.wraps(test)
     def run(tmp_path: Path) -> None:
@@ -38,12 +40,12 @@ def in_own_network(test: Callable[[Path], None]) -> Callable[[Path], None]:
         clean = {key: each for key, each in os.environ.items() if not key.startswith("PYTEST")}
         words = [sys.executable, "-m", "pytest", "-q", "-s", "-p", "no:cacheprovider", name]
         done = subprocess.run(
-            ["unshare", "--net", *words],
+            ["unshare", "--net", *namespaces, *words],
             env={**clean, INSIDE: "1"},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            timeout=LIMIT_S,
+            timeout=limit_s,
             check=False,
         )
         print(done.stdout)
