@@ -45,6 +45,7 @@ from ottla.kraft.metadata.requests import (
     Request,
     SettleBroker,
 )
+from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 from ottla.kraft.metadata.soft_state.broker_clocks import BrokerClocks
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
@@ -102,7 +103,7 @@ class _PendingRequest(NamedTuple):
     offset: int
     brokers_applied: int
     voters: Collection[int]
-    staying: Collection[int]
+    stop: StopFacts
 
     def decide(self) -> ControllerResult:
         """Have the controller handle the request. Raises MetadataError."""
@@ -112,7 +113,7 @@ class _PendingRequest(NamedTuple):
             next_offset=self.offset,
             brokers_applied=self.brokers_applied,
             voters=self.voters,
-            staying=self.staying,
+            stop=self.stop,
         )
 
 
@@ -420,7 +421,7 @@ class QuorumController:
             self._next_offset,
             self._leases.lowest_offset(self._pending),
             self._voters(),
-            self._leases.staying(),
+            self._leases.stop_facts(request.node_id) if isinstance(request, BrokerHeartbeat) else NO_STOP_FACTS,
         )
 
     def _voters(self) -> Collection[int]:

@@ -34,8 +34,11 @@ class StopPermission:
         loop, lease = asyncio.get_running_loop(), self._lease
         deadline_s, next_log_s = loop.time() + timeout_s, loop.time() + QUIET_S
         lease.ask_to_stop()
-        while not self._granted.is_set() and lease.registered.is_set() and lease.expired_ms < NO_CONTROLLER_MS:
+        while not self._granted.is_set() and lease.registered.is_set():
             left_s = deadline_s - loop.time()
+            if lease.expired_ms >= NO_CONTROLLER_MS:
+                log.warning("stopping without permission: there is no controller")
+                return
             if left_s <= 0:
                 log.warning("stopping without permission: safe.stop.timeout.ms has passed", reason=self._obstacle)
                 return

@@ -109,8 +109,8 @@ def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]
     if is_pinned:
         return (
             f"node {own.node_id} has cluster.id {own.cluster_id}, and no node with that cluster's metadata answers"
-            f"{there}. Start one of its voters, or restore a backup. To create a new, empty cluster instead, remove "
-            f"cluster.id on all nodes"
+            f"{there}. Correct cluster.id, start a voter of that cluster, or restore a backup. To create a new, empty "
+            f"cluster instead, remove cluster.id on all nodes"
         )
     return (
         f"the data directory of node {own.node_id} belongs to cluster {own.cluster_id}, and no node of it answers"

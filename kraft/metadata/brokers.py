@@ -26,7 +26,7 @@ from ottla.kraft.metadata.requests import (
     SettleBroker,
     UnregisterBrokerRequest,
 )
-from ottla.kraft.metadata.safe_stop import stop_obstacle
+from ottla.kraft.metadata.safe_stop import StopFacts, stop_obstacle
 
 # The maximum number of topics that a refusal names.
 NAMED = 3
@@ -142,13 +142,13 @@ def _fsyncs(draft: Draft, topic_id: UUID) -> bool:
 
 
 def heartbeat(
-    draft: Draft, request: BrokerHeartbeat, brokers_applied: int, voters: Collection[int], staying: Collection[int]
+    draft: Draft, request: BrokerHeartbeat, brokers_applied: int, voters: Collection[int], stop: StopFacts
 ) -> ControllerResult:
     """Process a heartbeat. The broker is unfenced once it has applied its own registration, and may stop once all
     brokers know that its leaderships have moved.
 
-    brokers_applied: the metadata offset that all live brokers have applied. staying: the live brokers that have not
-    asked to stop. Raises BrokerNotRegisteredError, StaleBrokerEpochError.
+    brokers_applied: the metadata offset that all live brokers have applied. Raises BrokerNotRegisteredError,
+    StaleBrokerEpochError.
     """
     broker = draft.caller(request.node_id, request.broker_epoch)
     caught_up = request.metadata_offset >= broker.broker_epoch
@@ -162,7 +162,7 @@ def heartbeat(
         draft.emit(_change(broker, fenced=True))
         settle_some(draft, broker.node_id)
     if request.asks_to_stop:
-        obstacle = _permit_stop(draft, draft.known_broker(request.node_id), voters, staying)
+        obstacle = _permit_stop(draft, draft.known_broker(request.node_id), voters, stop)
     now = draft.known_broker(request.node_id)
     return draft.result(
         HeartbeatReply(
@@ -175,14 +175,14 @@ def heartbeat(
     )
 
 
-def _permit_stop(draft: Draft, broker: BrokerRegistration, voters: Collection[int], staying: Collection[int]) -> str:
+def _permit_stop(draft: Draft, broker: BrokerRegistration, voters: Collection[int], stop: StopFacts) -> str:
     """Let a broker stop, or return what it must wait for. A cluster that stops as a whole waits for nothing.
 
     The permission is the beginning of the controlled shutdown. That is in the log, so the next controller knows it.
     """
-    if broker.in_controlled_shutdown or all(node_id == broker.node_id for node_id in staying):
+    if broker.in_controlled_shutdown or all(node_id == broker.node_id for node_id in stop.staying):
         return ""
-    obstacle = stop_obstacle(draft, broker.node_id, voters)
+    obstacle = stop_obstacle(draft, broker.node_id, voters, stop.heard)
     if not obstacle and not broker.fenced:
         _begin_shutdown(draft, broker)
     return obstacle

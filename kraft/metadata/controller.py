@@ -28,6 +28,7 @@ from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 
 _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.RegisterBrokerRequest: brokers.register,
@@ -78,20 +79,20 @@ class Controller:
         next_offset: int,
         brokers_applied: int = INT64_MAX,
         voters: Collection[int] = (),
-        staying: Collection[int] = (),
+        stop: StopFacts = NO_STOP_FACTS,
     ) -> ControllerResult:
         """Handle a request.
 
         next_offset: the log offset that the records will get (it becomes the broker epoch of a registration).
         brokers_applied: the offset that every unfenced broker has applied (BrokerLeases.lowest_offset). voters: those
-        of the metadata quorum. staying: the live brokers that have not asked to stop. Raises MetadataError (errors.py)
+        of the metadata quorum. stop: for a heartbeat that asks to stop. Raises MetadataError (errors.py)
         when the request as a whole is refused; there are no records then.
         """
         if not image.cluster_id and not isinstance(request, q.Bootstrap):
             raise NotControllerError("the cluster has no id yet: its first controller is starting")
         draft = Draft(image, self._rng, self._static, next_offset)
         if isinstance(request, q.BrokerHeartbeat):
-            return brokers.heartbeat(draft, request, brokers_applied, voters, staying)
+            return brokers.heartbeat(draft, request, brokers_applied, voters, stop)
         if isinstance(request, q.CheckSafeToStop):
             return brokers.check_safe_to_stop(draft, request, voters)
         if isinstance(request, q.UnregisterBrokerRequest):

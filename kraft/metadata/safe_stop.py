@@ -1,12 +1,28 @@
 """Decides whether a node can stop without making a partition or the metadata quorum unavailable for writes."""
 
 from collections.abc import Collection
+from typing import NamedTuple
 
 from ottla.kraft.metadata.draft import Draft
 
 
-def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int]) -> str:
+class StopFacts(NamedTuple):
+    """What heartbeats tell the controller about a node's request to stop.
+
+    staying: the live brokers that have not asked to stop. heard: those with a heartbeat since the node first asked.
+    """
+
+    staying: Collection[int] = ()
+    heard: Collection[int] = ()
+
+
+NO_STOP_FACTS = StopFacts()
+
+
+def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int], heard: Collection[int] | None = None) -> str:
     """Return what a node must wait for before it stops; "" if it can stop now.
+
+    heard: only these brokers are counted on, because one that has just failed is not fenced yet. None: all.
 
     A quorum or a partition that is too small to ever spare the node is no obstacle, because waiting would not help.
     """
@@ -14,10 +30,21 @@ def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int]) -> str:
         if broker.in_controlled_shutdown and not broker.fenced and broker.node_id != node_id:
             return f"node {broker.node_id} is stopping"
     others = draft.eligible - {node_id}
+    obstacle = _obstacle(draft, node_id, voters, others)
+    silent = frozenset() if heard is None else others.difference(heard)
+    if not obstacle and silent and _obstacle(draft, node_id, voters, others - silent):
+        return f"the controller waits for a heartbeat of {_nodes(silent)}"
+    return obstacle
+
+
+def _nodes(node_ids: Collection[int]) -> str:
+    return f"node{'s' * (len(node_ids) > 1)} {', '.join(map(str, sorted(node_ids)))}"
+
+
+def _obstacle(draft: Draft, node_id: int, voters: Collection[int], others: frozenset[int]) -> str:
     majority = len(voters) // 2 + 1
     if node_id in voters and len(others.intersection(voters)) < majority < len(voters):
-        missing = sorted(set(voters) - others - {node_id})
-        return f"the metadata quorum would lose its majority: the voters {missing} do not serve"
+        return f"the metadata quorum would lose its majority: it lacks {_nodes(set(voters) - others - {node_id})}"
     return _partition_obstacle(draft, node_id, others)
 
 
@@ -33,4 +60,4 @@ def _partition_obstacle(draft: Draft, node_id: int, others: frozenset[int]) -> s
     if not count:
         return ""
     partitions = first if count == 1 else f"{first} and {count - 1} more"
-    return f"{partitions} would fall below min.insync.replicas: the replicas on nodes {sorted(lagging)} are not in sync"
+    return f"{partitions} would fall below min.insync.replicas: the replicas on {_nodes(lagging)} are not in sync"

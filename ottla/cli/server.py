@@ -22,8 +22,8 @@ def server(
     """Run a node in the foreground.
 
     Settings come from these sources, and later ones override earlier ones: defaults, the --config file, the environment
-    (OTTLA_NODE_ID=1 is node.id=1), --set. The first SIGTERM or Ctrl-C moves leaderships to other nodes and stops; the
-    second stops at once.
+    (OTTLA_NODE_ID=1 is node.id=1), --set. After SIGTERM or Ctrl-C, the node waits until the cluster can spare it (see
+    safe.stop.timeout.ms), moves its leaderships, and stops. Each further signal skips the current step.
     """
     # Imported here, because other commands do not need it and should start fast.
     from ottla.cluster.node.process import run_node

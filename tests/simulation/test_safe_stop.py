@@ -127,7 +127,7 @@ def test_the_quorum_keeps_its_majority_until_the_time_limit() -> None:
         assert await obstacle(cluster, 2) == ""
         await cluster.kill(3)
         await asyncio.sleep(3)
-        assert "lose its majority: the voters [3]" in await obstacle(cluster, 2)
+        assert "lose its majority: it lacks node 3" in await obstacle(cluster, 2)
         assert 30 <= await duration_s(signal(cluster, 2, 30)) < 45
         await asyncio.sleep(10)
         assert await duration_s(signal(cluster, 1)) < 1
@@ -170,3 +170,19 @@ def test_a_start_is_complete_when_the_node_is_in_sync_and_stays_so() -> None:
         assert broker.readiness.startup_reason() == ""
 
     run(story, nodes=5)
+
+
+@pytest.mark.parametrize("fault", ["kill", "pause"])
+@pytest.mark.parametrize("failing", [1, 2, 3])
+def test_a_node_that_has_just_failed_is_not_counted_on(fault: str, failing: int) -> None:
+    async def story(cluster: SimCluster) -> None:
+        if fault == "kill":
+            await cluster.node(failing).cut_power()
+        else:
+            cluster.pause(failing)
+        stop = signal(cluster, failing % 3 + 1)
+        await asyncio.sleep(30)
+        assert not stop.done()
+        stop.cancel()
+
+    run(story)

@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from typing import Protocol
 
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.safe_stop import StopFacts
 
 CONTACT_SESSIONS_MAX = 4
 """For this many sessions after a broker's last heartbeat, its Raft node's answers extend its lease."""
@@ -40,7 +41,8 @@ class BrokerLeases:
         self._heard_ms: dict[int, int] = {}
         self._deadlines: dict[int, int] = {}
         self._offsets: dict[int, int] = {}
-        self._stopping: set[int] = set()
+        self._stopping: dict[int, set[int]] = {}
+        """The brokers that have asked to stop, each with those that have sent a heartbeat since."""
 
     def take_over(self, image: MetadataImage, now_ms: int, suspects: Iterable[int] = ()) -> None:
         """Start as a new controller: every unfenced broker gets a full lease, and suspects (the last controller) a
@@ -59,14 +61,19 @@ class BrokerLeases:
         """Renew a broker's lease after a valid heartbeat. metadata_offset: the offset up to which it has applied the
         metadata. stops: it has asked to stop.
         """
-        (self._stopping.add if stops else self._stopping.discard)(node_id)
+        for heard in self._stopping.values():
+            heard.add(node_id)
+        if stops:
+            self._stopping.setdefault(node_id, set())
+        else:
+            self._stopping.pop(node_id, None)
         self._deadlines[node_id] = now_ms + self._session_ms
         self._heard_ms[node_id] = now_ms
         self._offsets[node_id] = max(metadata_offset, self._offsets.get(node_id, -1))
 
-    def staying(self) -> frozenset[int]:
-        """Return the brokers that have a lease, fenced or not, and have not asked to stop."""
-        return frozenset(self._deadlines.keys() - self._stopping)
+    def stop_facts(self, node_id: int) -> StopFacts:
+        """Return what is known about a broker's request to stop. A fenced broker stays if it has a lease."""
+        return StopFacts(self._deadlines.keys() - self._stopping.keys(), self._stopping.get(node_id, ()))
 
     def suspect(self, node_id: int, now_ms: int) -> None:
         """Shorten the lease of a broker that may be dead. This never extends a lease; brokers without one are not
