@@ -421,8 +421,13 @@ class QuorumController:
             self._next_offset,
             self._leases.lowest_offset(self._pending),
             self._voters(),
-            self._leases.stop_facts(request.node_id) if isinstance(request, BrokerHeartbeat) else NO_STOP_FACTS,
+            self._stop_facts(request),
         )
+
+    def _stop_facts(self, request: Request) -> StopFacts:
+        if isinstance(request, BrokerHeartbeat) and request.asks_to_stop:
+            return self._leases.stop_facts(request.node_id)
+        return NO_STOP_FACTS
 
     def _voters(self) -> Collection[int]:
         return self._driver.node.membership.voters
