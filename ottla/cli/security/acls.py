@@ -11,7 +11,6 @@ from ottla.cli.security import acl_options as options
 from ottla.cli.security import readable_copies
 from ottla.cli.terminal import echo
 from ottla.client.security.acl_roles import acl_operation
-from ottla.cluster.security.authorization.standard_authorizer import NEEDS_CLUSTER_RIGHT
 from ottla.v1 import admin_pb2 as pb
 
 if TYPE_CHECKING:
@@ -173,6 +172,8 @@ def explain(
 
 
 def _print_explanation(wanted: pb.Acl, found: pb.ExplainAccessResponse, *, json: bool) -> None:
+    from ottla.cluster.security.authorization.standard_authorizer import NEEDS_CLUSTER_RIGHT
+
     has_acl = found.HasField("acl")
     remedy = ""
     if not found.allowed:
