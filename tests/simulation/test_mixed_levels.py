@@ -91,7 +91,9 @@ def test_new_formats_appear_only_after_the_level_is_raised(seed: int, monkeypatc
         assert versions == {kind.name: {1, 2} for kind in BY_LEVEL}
 
         await cluster.node(1).leave()
-        assert (checkpoint.read(cluster.node(1).disk, "t-0/log.checkpoint") or ())[0] == 2  # type: ignore[misc]
+        stored = checkpoint.read(cluster.node(1).disk, "t-0/log.checkpoint")
+        assert stored is not None
+        assert stored[0] == 2
         for kind in BY_LEVEL:
             kind.levels = (1,)
         cluster.node(1).start()

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Callable
 
 import pytest
 
+from ottla.kraft.metadata.replies import StopChecked
 from ottla.kraft.metadata.requests import (
     AlterPartitionReassignments,
     CheckSafeToStop,
@@ -50,7 +51,8 @@ def signal(cluster: SimCluster, node_id: int, timeout_s: float = HOUR_S) -> "asy
 
 async def obstacle(cluster: SimCluster, node_id: int) -> str:
     reply = await cluster.brokers()[0].admin.change(ANYBODY, CheckSafeToStop(node_id=node_id), 10.0)
-    return str(reply.obstacle)  # type: ignore[union-attr]
+    assert isinstance(reply, StopChecked)
+    return reply.obstacle
 
 
 def replicas_without_controller(cluster: SimCluster) -> tuple[int, ...]:
