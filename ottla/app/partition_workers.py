@@ -309,11 +309,14 @@ class PartitionWorkers:
                 each.worker.dispatcher.lines.report_omitted(is_last=is_last)
 
     def feed(self, found: Sequence[tuple[TopicPartition, Sequence[Record]]]) -> None:
-        """Give records to the workers of their partitions."""
+        """Give the records of a poll, and the positions after it, to the workers of their partitions."""
         for where, records in found:
             owned = self.owned.get(where)
             if owned is not None:
                 owned.worker.feed(records)
+        for where, owned in self.owned.items():
+            if owned.worker.dispatcher is not None and (position := self._member.position(where)) is not None:
+                owned.worker.dispatcher.skip_to(position)
 
     def positions(self) -> dict[TopicPartition, OffsetAndMetadata]:
         """Return the positions that have changed since they were committed."""

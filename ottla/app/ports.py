@@ -52,6 +52,10 @@ class ConsumerPort(Protocol):
         """Return the committed offsets."""
         ...
 
+    def position(self, where: tuple[str, int]) -> int | None:
+        """Return the offset at which the next poll continues, or None while it is not known."""
+        ...
+
     def seek(self, where: tuple[str, int], offset: int) -> None:
         """Continue at another offset."""
         ...

@@ -9,7 +9,8 @@ from ottla.client.errors import ClientError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 
-POLL_S = 1.0
+POLL_S = 0.1
+"""A poll that reaches the end over markers or aborted records returns only after this time."""
 
 # "earliest", "latest", an offset, -N for the last N, ("timestamp", milliseconds)
 Start = Any

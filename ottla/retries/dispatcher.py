@@ -164,6 +164,10 @@ class Dispatcher:
         self.buffered.keep(records if needs_all else [each for each in records if engine.needs(each.offset)])
         self._signal_change()
 
+    def skip_to(self, offset: int) -> None:
+        """Report the reader's position, so that the group also commits markers and aborted records at the end."""
+        self._engine.skip_to(offset)
+
     def begin_call(self) -> HandlerCall | None:
         """Return the next call of a handler; None if every record has to wait: see `wait`."""
         run = self._engine.begin_call(self._clock.now_ms())

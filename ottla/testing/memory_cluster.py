@@ -338,6 +338,10 @@ class MemoryMember:
         """Return the group's stored offsets."""
         return {TopicPartition(*where): self._committed.get(TopicPartition(*where)) for where in partitions}
 
+    def position(self, where: tuple[str, int]) -> int | None:
+        """Return the offset of the next record."""
+        return self._positions.get(TopicPartition(*where))
+
     def seek(self, where: tuple[str, int], offset: int) -> None:
         """Continue at another offset."""
         self._positions[TopicPartition(*where)] = offset

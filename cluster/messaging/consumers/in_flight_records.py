@@ -7,7 +7,7 @@ from typing import NamedTuple, Protocol
 
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import AckId
-from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES
+from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES, NodeLogReader
 from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
@@ -16,7 +16,7 @@ from ottla.retries.core.expiry import expires_at_ms
 from ottla.retries.core.policy import Failure
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
-from ottla.retries.ports import LogReader, RecordGoneError
+from ottla.retries.ports import RecordGoneError
 from ottla.retries.record_lookup import size_of
 
 log = get_logger("consumers")
@@ -127,7 +127,7 @@ class InFlightRecords:
         self,
         name: str,
         dispatcher: Dispatcher,
-        reader: LogReader,
+        reader: NodeLogReader,
         limit: InFlightLimit,
         memory: RecordMemory,
         queue: "ReadyPartitions",
@@ -339,7 +339,8 @@ class InFlightRecords:
                 self._memory.wake_later(self._moved)
                 await self._moved.wait()
             self._memory.forget(self._moved)
-            self.dispatcher.feed(await self._reader.read())
+            self.dispatcher.feed(await self._reader.advance())
+            self.dispatcher.skip_to(self._reader.position)
             self._found_nothing = False
             self._count()
             # Yield, because a long log would delay other tasks.

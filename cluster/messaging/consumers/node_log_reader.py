@@ -38,6 +38,8 @@ class NodeLogReader:
         self._topic = topic
         self._partition = partition
         self._next = start
+        self.position = start or 0
+        """All records before this offset were returned."""
         self._unpacking = BatchUnpacker(b"", 0, "", dependencies.lines)
         self._moved = asyncio.Event()
         self._due: Due = {}
@@ -45,11 +47,21 @@ class NodeLogReader:
     async def read(self) -> Sequence[Record]:
         """Return the next records, as soon as there are any. Raises OttlaError when the topic was deleted."""
         while True:
-            if found := await self._unpacking.next():
-                return found
+            if records := await self.advance():
+                return records
+
+    async def advance(self) -> Sequence[Record]:
+        """Like `read`, but also return, without records, when `position` has passed markers or aborted records."""
+        while True:
+            if records := await self._unpacking.next():
+                self.position = records[-1].offset + 1
+                return records
             if self._next is None:
                 ask = GetOffsetRange(self._topic, self._partition)
                 self._next = (await self._node.leaders.call(ask)).start
+            if self.position < self._next:
+                self.position = self._next
+                return ()
             try:
                 batches, following = await self._read_batches(self._next)
             except OttlaError as error:

@@ -11,10 +11,10 @@ from ottla.cluster.messaging.consumers.in_flight_records import (
     InFlightRecords,
     RecordMemory,
 )
+from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.dispatcher import Dispatcher
-from ottla.retries.ports import LogReader
 
 
 class OutstandingRecords:
@@ -49,7 +49,7 @@ class OutstandingRecords:
 
     # Partitions.
 
-    def open_partition(self, dispatcher: Dispatcher, reader: LogReader) -> InFlightRecords:
+    def open_partition(self, dispatcher: Dispatcher, reader: NodeLogReader) -> InFlightRecords:
         """Deliver records of a partition from now on."""
         self._readings += 1
         opened = InFlightRecords(f"{self._name}-{self._readings}", dispatcher, reader, self._limit, self._memory, self)

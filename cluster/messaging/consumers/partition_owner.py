@@ -3,13 +3,13 @@
 from contextlib import AbstractAsyncContextManager
 
 from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
+from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.services.admin import AdminService
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
-from ottla.retries.ports import Logs
 
 
 class NodePartitionOwner:
@@ -21,7 +21,7 @@ class NodePartitionOwner:
         member_id: str,
         records: OutstandingRecords,
         commits: OffsetCommitter,
-        logs: Logs,
+        logs: NodeLogs,
         admin: AdminService,
         join_limiter: JoinLimiter,
         *,

@@ -4,7 +4,8 @@ import asyncio
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
-from typing import Literal, NamedTuple
+from itertools import chain
+from typing import Literal
 
 import grpc.aio
 import msgspec
@@ -58,14 +59,18 @@ class ReadPosition(msgspec.Struct):
         self.link, self.subscription_id = None, 0
 
 
-class _Chunk(NamedTuple):
-    """Received batches that were not returned yet."""
+class _Chunk(msgspec.Struct):
+    """Received batches that were not returned yet. next_offset: after them, including markers and aborted records.
+    decoded: the next record, if it was taken from `records` to see whether there is one.
+    """
 
     where: TopicPartition
     link: FetchLink
     subscription_id: int
     size: int
     records: Iterator[Record]
+    next_offset: int
+    decoded: tuple[Record, ...] = ()
 
 
 class PartitionReader:
@@ -159,28 +164,32 @@ class PartitionReader:
             if position.paused:
                 paused.append(self._chunks.popleft())
                 continue
-            records: list[Record] = []
-            unreadable: UnreadableBatchError | None = None
-            try:
-                for record in chunk.records:
-                    if record.offset >= position.next_offset:
-                        records.append(record)
-                        if len(records) == left:
-                            break
-                else:
-                    self._consumed(self._chunks.popleft())
-            except UnreadableBatchError as error:
-                self._consumed(self._chunks.popleft())
-                unreadable = error
-            if records:
+            if records := self._take_from_chunk(chunk, position, left):
                 left -= len(records)
-                position.next_offset = records[-1].offset + 1
                 taken.append((chunk.where, records))
-            if unreadable is not None:
-                self._unreadable(chunk.where, position, unreadable)
         if paused:
             self._keep_paused(paused)
         return taken
+
+    def _take_from_chunk(self, chunk: _Chunk, position: ReadPosition, max_records: int) -> list[Record]:
+        """Return records of the first chunk. With its last record, the position moves to the end of the chunk."""
+        records: list[Record] = []
+        try:
+            for record in chain(chunk.decoded, chunk.records):
+                if len(records) == max_records:
+                    chunk.decoded = (record,)
+                    position.next_offset = records[-1].offset + 1
+                    return records
+                if record.offset >= position.next_offset:
+                    records.append(record)
+        except UnreadableBatchError as error:
+            if records:
+                position.next_offset = records[-1].offset + 1
+            self._unreadable(chunk.where, position, error)
+        else:
+            position.next_offset = max(position.next_offset, chunk.next_offset)
+        self._consumed(self._chunks.popleft())
+        return records
 
     def _keep_paused(self, chunks: Sequence[_Chunk]) -> None:
         """Queue the chunks of paused partitions again, so that a short pause does not fetch them twice (KAFKA-7548).
@@ -262,7 +271,7 @@ class PartitionReader:
         position.high_watermark = update.high_watermark
         if size:
             records = decode_batches(update.batches)
-            self._chunks.append(_Chunk(where, link, update.subscription_id, size, records))
+            self._chunks.append(_Chunk(where, link, update.subscription_id, size, records, update.next_offset))
             self.arrived.set()
 
     def _failed(self, where: TopicPartition, position: ReadPosition, error: BrokerError) -> None:

@@ -5,7 +5,7 @@ from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.records import TopicPartition
 from ottla.client.retrying import retry_while_unavailable
 from ottla.records.record import Record
-from ottla.records.stream import decode_batches
+from ottla.records.stream import decode_batches, end_offset
 from ottla.v1 import log_pb2 as pb
 
 
@@ -14,8 +14,12 @@ async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_
 
     Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
-    batches = await fetch_batches(view, where, offset, max_bytes)
-    return [each for each in decode_batches(batches) if each.offset >= offset]
+    while batches := await fetch_batches(view, where, offset, max_bytes):
+        if records := [record for record in decode_batches(batches) if record.offset >= offset]:
+            return records
+        # Markers and aborted records are not the end of the log.
+        offset = end_offset(batches)
+    return []
 
 
 async def fetch_batches(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> bytes:

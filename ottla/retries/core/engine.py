@@ -210,6 +210,10 @@ class RetryEngine:
         self._add_to_queues(records)
         return False
 
+    def skip_to(self, offset: int) -> None:
+        """Note that all records of the source before an offset were fetched."""
+        self._progress.skip_to(offset)
+
     def _add_to_queues(self, records: Sequence[tuple[int, bytes | None, int]]) -> None:
         for offset, key, due_ms in records:
             if not self._progress.fetch(offset):

@@ -17,19 +17,18 @@ class SourceProgress:
         before = decode(committed, metadata)
         self._finished = FinishedOffsets(committed, before)
         self._known_to = before[-1].end if before else committed
-        self._next = committed
+        self._next = self._after_record = committed
+        self._gap_ends: dict[int, int] = {}
+        """The end of each gap that follows an unfinished record, by its start. A gap is finished together with that
+        record. As a range of its own, a marker after every record would fill the commit's metadata."""
         self.unfinished = 0
         """The number of fetched records that the group would have to read again after a crash."""
 
     def fetch(self, offset: int) -> bool:
         """Note that the next record was fetched. Returns False if it was finished before the last commit."""
         if offset > self._next:
-            # Offsets are missing after compaction, and where the log has control records.
-            if self._next < self._known_to:
-                self._finished.fill(self._next, offset)
-            else:
-                self._finished.add(self._next, offset)
-        self._next = offset + 1
+            self.skip_to(offset)
+        self._next = self._after_record = offset + 1
         if offset < self._known_to and offset in self._finished:
             return False
         self.unfinished += 1
@@ -39,14 +38,34 @@ class SourceProgress:
         """Do what `fetch` does for many records, unless some are missing or finished. Returns whether it did."""
         if offsets[0] != self._next or offsets[0] < self._known_to or offsets[-1] - offsets[0] >= len(offsets):
             return False
-        self._next += len(offsets)
+        self._next = self._after_record = offsets[-1] + 1
         self.unfinished += len(offsets)
         return True
+
+    def skip_to(self, offset: int) -> None:
+        """Note that no further record precedes an offset. Compaction, markers and aborted records leave such gaps."""
+        start = self._next
+        if offset <= start:
+            return
+        self._next = offset
+        if self._finished.ends_at(start) or (start < self._known_to and start - 1 in self._finished):
+            self._finish_gap(start, offset)
+        else:
+            self._gap_ends[self._after_record] = offset
+
+    def _finish_gap(self, start: int, end: int) -> None:
+        if start < self._known_to:
+            self._finished.fill(start, end)
+        else:
+            self._finished.add(start, end)
 
     def finish(self, offset: int, count: int = 1) -> None:
         """Note that the group need not read fetched records again, from `offset` on."""
         self.unfinished -= count
-        self._finished.add(offset, offset + count)
+        end = offset + count
+        self._finished.add(offset, end)
+        if end in self._gap_ends:
+            self._finish_gap(end, self._gap_ends.pop(end))
 
     @property
     def first_unfinished(self) -> int:

@@ -306,6 +306,9 @@ class SimMember:
         wanted = [TopicPartition(*each) for each in partitions]
         return {where: self._harness.committed.get(where) for where in wanted}
 
+    def position(self, where: tuple[str, int]) -> int | None:
+        return self._positions[TopicPartition(*where)]
+
     def seek(self, where: tuple[str, int], offset: int) -> None:
         self._positions[TopicPartition(*where)] = offset
 

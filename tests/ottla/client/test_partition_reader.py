@@ -86,6 +86,7 @@ def test_data_of_an_earlier_subscription_is_not_returned(restart: str) -> None:
     def came(subscription_id: int, value: bytes, offset: int) -> None:
         data = placed(batch(value), offset)
         news = pb.PartitionFetched(topic="t", partition=OTHER[1], batches=data, subscription_id=subscription_id)
+        news.next_offset = offset + 1
         reader._fetched(link, news, len(data))
 
     def subscribe(subscription_id: int) -> None:

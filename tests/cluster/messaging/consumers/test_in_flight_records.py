@@ -20,7 +20,7 @@ PORTION = 300
 def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
     """All records of a portion have the same key, so the second delivery needs the second portion."""
     backlog = (Record(offset=n, timestamp_ms=0, key=b"%d" % (n // PORTION), value=b"", headers=()) for n in count())
-    reader = Mock(read=AsyncMock(side_effect=lambda: list(islice(backlog, PORTION))))
+    reader = Mock(position=0, advance=AsyncMock(side_effect=lambda: list(islice(backlog, PORTION))))
 
     async def run() -> None:
         settings = DispatchSettings(Retry(), HandlerLimits())
@@ -31,7 +31,7 @@ def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
         records = InFlightRecords("1", dispatcher, reader, InFlightLimit(10, 1 << 20), RecordMemory(1 << 30), Mock())
         for portion in range(2):
             await asyncio.sleep(1)
-            assert reader.read.await_count == portion + 1
+            assert reader.advance.await_count == portion + 1
             assert [each.record.offset for each in iter(records.next, None)] == [portion * PORTION]
         await records.drain(0)
 
