@@ -40,7 +40,7 @@ def unknown_format(where: str, what: str) -> UnknownFormatError:
 
 
 LOG_CHECKPOINT = Format("log checkpoint")
-PRODUCER_STATE = Format("producer state")
+PRODUCER_STATE = Format("producer state", (1, 3))
 HIGH_WATERMARKS = Format("high watermark file")
 APPLIED_METADATA = Format("metadata position file")
 REPLICATION = Format("replication protocol")

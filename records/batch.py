@@ -35,6 +35,9 @@ LOG_APPEND_TIME_BIT = 0x08
 TRANSACTIONAL_BIT = 0x10
 CONTROL_BIT = 0x20
 DELETE_HORIZON_BIT = 0x40
+_MARKER_BITS = TRANSACTIONAL_BIT | CONTROL_BIT
+FLAGS_AT = 22
+"""The position of the attributes' low byte, which has all of these bits."""
 
 _PREFIX = Struct(">qi")
 _FRAME = Struct(">qiibIhi")
@@ -99,6 +102,11 @@ class BatchHeader(NamedTuple):
     def is_control(self) -> bool:
         """Whether the records are control records for brokers, not for consumers."""
         return bool(self.attributes & CONTROL_BIT)
+
+    @property
+    def is_marker(self) -> bool:
+        """Whether this is the control batch that ends a transaction."""
+        return self.attributes & _MARKER_BITS == _MARKER_BITS
 
     @property
     def has_delete_horizon(self) -> bool:
@@ -252,3 +260,9 @@ def seal(header: BatchHeader, records: Buffer) -> bytes:
     crc = crc32c(records, crc32c(bytes(head[CRC_FROM:])))
     _CRC.pack_into(head, _CRC_AT, crc)
     return b"".join((head, records))
+
+
+def empty_batch(header: BatchHeader) -> bytes:
+    """Return a batch without its records. It keeps its offsets and its producer's sequence numbers."""
+    attributes = header.attributes & ~(COMPRESSION_MASK | DELETE_HORIZON_BIT)
+    return seal(header._replace(attributes=attributes, records_count=0), b"")

@@ -11,7 +11,6 @@ from ottla.records.batch import (
     HEADER_BYTES,
     LOG_APPEND_TIME_BIT,
     NO_TIMESTAMP,
-    TRANSACTIONAL_BIT,
     BatchHeader,
     iter_validated,
     set_timestamps,
@@ -19,7 +18,7 @@ from ottla.records.batch import (
 from ottla.records.compression import BEGINNINGS, Compression, codec, decompress, most_unpacked
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import RECORD_BYTES_MIN, keyed_records, read_varint
-from ottla.storage.errors import BatchTooLargeError, InvalidTimestampError, TransactionalBatchError
+from ottla.storage.errors import BatchTooLargeError, InvalidTimestampError
 from ottla.storage.log_config import INT64_MAX, LogConfig
 
 _BROKERS_BITS = LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT
@@ -29,7 +28,6 @@ records has fewer, but a few hundred crafted bytes can contain a million.
 """
 BATCHES_MAX = 2000
 """The maximum number of batches per append: they get their offsets in one step, which blocks the event loop."""
-_NOT_FOR_CLIENTS = CONTROL_BIT | TRANSACTIONAL_BIT
 
 
 class DecodingRules:
@@ -55,7 +53,7 @@ def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int
     place.
 
     Raises CorruptBatchError, InvalidRecordError, BatchTooLargeError, InvalidTimestampError,
-    UnsupportedCompressionError, TransactionalBatchError.
+    UnsupportedCompressionError.
     """
     doubts = DecodingRules(config, now_ms)
     batches = list(iter_validated(data))
@@ -90,10 +88,8 @@ def _check(header: BatchHeader, config: LogConfig) -> None:
             f"record batch of {header.size} bytes exceeds max.message.bytes={config.max_message_bytes}"
         )
     attributes, count = header.attributes, header.records_count
-    if attributes & _NOT_FOR_CLIENTS:
-        if attributes & CONTROL_BIT:
-            raise InvalidRecordError("control records are written by brokers only")
-        raise TransactionalBatchError("transactions are not supported by this release: send without one")
+    if attributes & CONTROL_BIT:
+        raise InvalidRecordError("control records are written by brokers only")
     if count != header.last_offset_delta + 1 or not count:
         raise InvalidRecordError(f"record batch with {count} records and last offset delta {header.last_offset_delta}")
     room = header.size - HEADER_BYTES

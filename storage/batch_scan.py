@@ -7,6 +7,7 @@ from crc32c import crc32c
 
 from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
 from ottla.records.errors import CorruptBatchError
+from ottla.records.transactions import Marker, marker_at
 from ottla.storage.disk import DiskFile
 
 SCAN_BYTES = 1024 * 1024
@@ -60,6 +61,16 @@ def scan_batches(
         yield position, header
         position += header.size
         next_offset = header.next_offset
+
+
+def read_marker(file: DiskFile, position: int, header: BatchHeader) -> Marker | None:
+    """Return the marker in a scanned batch, or None if it is another kind of batch. Raises DamageError, OSError."""
+    if not header.is_marker:
+        return None
+    batch = file.read(position, header.size)
+    if crc32c(batch[CRC_FROM:]) != header.crc:
+        raise DamageError(Damage(position, "CRC-32C does not match"))
+    return marker_at(batch, 0, header)
 
 
 def _read(file: DiskFile, position: int, stop: int, length: int) -> memoryview:

@@ -15,7 +15,7 @@ class OffsetOutOfRangeError(OttlaError):
 
 
 class TransactionalBatchError(OttlaError):
-    """A batch is part of a transaction. Kafka sends this code to producers that are not authorized for transactions."""
+    """A transactional batch came without a transactional id. Kafka sends this code for it."""
 
     code = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
 

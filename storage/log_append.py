@@ -2,11 +2,21 @@
 
 from typing import NamedTuple
 
-from ottla.records.batch import BatchHeader, assign, iter_validated, parse_header, set_log_append_time
+from ottla.records.batch import (
+    TRANSACTIONAL_BIT,
+    BatchHeader,
+    assign,
+    iter_validated,
+    parse_header,
+    set_log_append_time,
+)
 from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
+from ottla.records.transactions import Marker, ProducerIdAndEpoch, marker_at
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.errors import TransactionalBatchError
 from ottla.storage.log_state import LogState
+from ottla.storage.producers.errors import InvalidProducerEpochError, TransactionCoordinatorFencedError
 from ottla.storage.producers.producer_state import WINDOW, BatchMetadata, ProducerStates
 from ottla.storage.segment import Placed
 from ottla.storage.validated_batches import ValidatedBatches, validate_batches
@@ -25,24 +35,98 @@ class AppendInfo(NamedTuple):
     append_time_ms: int
 
 
-def append_as_leader(log: LogState, batches: Buffer | ValidatedBatches, leader_epoch: int, now_ms: int) -> AppendInfo:
+class TransactionalAppend(NamedTuple):
+    """The batches of a producer whose transaction is known to include this partition.
+
+    from_coordinator: they are offsets that a group coordinator writes for the producer, without sequence numbers.
+    """
+
+    batches: Buffer | ValidatedBatches
+    producer: ProducerIdAndEpoch
+    from_coordinator: bool = False
+
+
+class MarkerAppend(NamedTuple):
+    """A transaction marker.
+
+    decision_offset: where the coordinator's log has the decision. It tells a repeated marker from that of the next
+    transaction, which has the same producer epoch in the classic protocol. None if an operator aborts.
+    """
+
+    marker: Marker
+    decision_offset: int | None
+
+
+LeaderAppend = Buffer | ValidatedBatches | TransactionalAppend | MarkerAppend
+
+
+def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
     """Validate batches, assign offsets and append them, as PartitionLog.append_as_leader describes."""
     log.check_online()
-    epochs, producers, config = log.epochs, log.producers, log.config
-    assert leader_epoch >= epochs.latest_epoch, (leader_epoch, epochs.latest_epoch)
-    data, checked, _ = validate_batches(batches, config, now_ms)
-    known = _find_duplicate(checked, producers)
+    assert leader_epoch >= log.epochs.latest_epoch, (leader_epoch, log.epochs.latest_epoch)
+    if isinstance(batches, MarkerAppend):
+        return _append_marker(log, batches, leader_epoch, now_ms)
+    producer, from_coordinator = None, False
+    if isinstance(batches, TransactionalAppend):
+        batches, producer, from_coordinator = batches
+    data, checked, _ = validate_batches(batches, log.config, now_ms)
+    for _, header in checked:
+        if producer is not None:
+            if not header.is_transactional or (header.producer_id, header.producer_epoch) != producer:
+                raise InvalidRecordError(
+                    "a request with a transactional id may only have transactional batches of one producer"
+                )
+        elif header.attributes & TRANSACTIONAL_BIT:
+            raise TransactionalBatchError(
+                f"producer {header.producer_id} sent a transactional batch: the request needs its transactional id"
+            )
+    known = None if from_coordinator else _find_duplicate(checked, log.producers)
     if known is not None:
         return AppendInfo(known[0], known[1], True, -1)
-    stamp = now_ms if config.message_timestamp_type == "LogAppendTime" else -1
+    return _append(log, data, checked, leader_epoch, now_ms)
+
+
+def _append_marker(log: LogState, append: MarkerAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
+    marker, decision_offset = append
+    producer_id, epoch = marker.producer
+    decision = None if decision_offset is None else (marker.coordinator_epoch, decision_offset)
+    entry = log.producers.get(producer_id)
+    if entry is not None:
+        last_offset, last_epoch = entry.last_marker
+        if marker.coordinator_epoch < last_epoch:
+            raise TransactionCoordinatorFencedError(
+                f"the coordinator of producer {producer_id} is at epoch {last_epoch}, the marker at "
+                f"{marker.coordinator_epoch}"
+            )
+        if decision is not None and decision <= entry.last_decision:
+            return AppendInfo(last_offset, last_offset + 1, True, -1)
+        if epoch < entry.epoch:
+            raise InvalidProducerEpochError(f"producer {producer_id} is at epoch {entry.epoch}, the marker at {epoch}")
+    # A marker is not validated: no setting of the topic may keep a transaction open.
+    data = bytearray(marker.batch(now_ms))
+    appended = _append(log, data, [(0, parse_header(data))], leader_epoch, now_ms, marker)
+    if decision is not None:
+        log.producers.note_decision(producer_id, decision)
+    return appended
+
+
+def _append(
+    log: LogState,
+    data: bytearray,
+    checked: list[tuple[int, BatchHeader]],
+    leader_epoch: int,
+    now_ms: int,
+    marker: Marker | None = None,
+) -> AppendInfo:
+    stamp = now_ms if log.config.message_timestamp_type == "LogAppendTime" else -1
     base = log.log_end_offset
     placed = _place(data, checked, base, leader_epoch, stamp)
     log.set_clock(now_ms)
     log.append(data, placed, now_ms, now_ms)
-    epochs.assign(leader_epoch, base)
+    log.epochs.assign(leader_epoch, base)
     for (_, header), place in zip(checked, placed, strict=True):
         if header.producer_id >= 0:
-            producers.update(header, place[1], now_ms)
+            log.producers.update(header, place[1], now_ms, marker)
     return AppendInfo(base, log.log_end_offset, False, stamp)
 
 
@@ -64,9 +148,9 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
     if not log.active.name.gaps and _has_gaps(headers, log.log_end_offset):
         log.roll(now, gaps=True)
     log.append(batches, placed, now, begun_ms)
-    for _, header in headers:
+    for position, header in headers:
         log.epochs.assign(header.partition_leader_epoch, header.base_offset)
-        log.producers.update(header, header.base_offset, now)
+        log.producers.update(header, header.base_offset, now, marker_at(batches, position, header))
     log.advance_log_start(start)
     return AppendInfo(headers[0][1].base_offset, log.log_end_offset, False, -1)
 

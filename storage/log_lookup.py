@@ -5,11 +5,13 @@ If timestamps do not increase, a lookup may have to read every batch of a segmen
 
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from operator import attrgetter
 from typing import NamedTuple
 
 from ottla.records.batch import HEADER_BYTES, BatchHeader, parse_header, validate_batch
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
+from ottla.records.transactions import AbortedTransaction
 from ottla.storage.batch_scan import DamageError, scan_batches
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.log_state import LogState
@@ -63,6 +65,30 @@ def read(log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_ba
     except OSError as error:
         raise log.failed("read", error) from error
     return _EMPTY
+
+
+def aborted_transactions(log: LogState, start: int, end: int) -> list[AbortedTransaction]:
+    """Return the aborted transactions of one read, as PartitionLog.aborted_transactions describes."""
+    number = log.segment_index(end - 1)
+    if start >= end or not log.segments[number].has_transactions:
+        return []
+    try:
+        index, still_open = log.segments[number].transactions(), log.producers.transactions.first_offsets
+        aborted = list(index.aborted_between(start, end))
+        ended_later = {
+            producer_id: first_offset
+            for producer_id, first_offset in index.open_transactions.items()
+            if first_offset < min(end, still_open.get(producer_id, end))
+        }
+        while ended_later and (number := number + 1) < len(log.segments):
+            markers = log.segments[number].transactions().first_markers
+            for producer_id in ended_later.keys() & markers.keys():
+                first_offset, (marker_offset, commit) = ended_later.pop(producer_id), markers[producer_id]
+                if not commit:
+                    aborted.append(AbortedTransaction(producer_id, first_offset, marker_offset))
+    except OSError as error:
+        raise log.failed("read", error) from error
+    return sorted(aborted, key=attrgetter("first_offset"))
 
 
 def appended_since(log: LogState, when_ms: int) -> int:

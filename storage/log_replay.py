@@ -5,7 +5,7 @@ from collections.abc import Sequence
 import msgspec
 
 from ottla.storage import checkpoint
-from ottla.storage.batch_scan import DamageError, scan_batches
+from ottla.storage.batch_scan import DamageError, read_marker, scan_batches
 from ottla.storage.disk import Disk
 from ottla.storage.errors import LogDamagedError, UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
@@ -26,15 +26,18 @@ def replay(
     for segment in segments:
         if segment.end_offset <= start or segment.base_offset >= stop:
             continue
-        _, position = segment.locate(start)
+        if segment.name.revision and start <= segment.base_offset:
+            # Compaction stops at the last stable offset, so these have ended. It may have removed their markers.
+            producers.transactions.first_offsets.clear()
+        _, begin = segment.locate(start)
         try:
-            batches = scan_batches(segment.file, position, segment.size, verify=False)
-            for count, (_, header) in enumerate(batches, 1):
+            batches = scan_batches(segment.file, begin, segment.size, verify=False)
+            for count, (position, header) in enumerate(batches, 1):
                 if not count % BATCHES_PER_STEP:
                     yield
                 if header.base_offset >= stop:
                     break
-                producers.update(header, header.base_offset, now_ms)
+                producers.update(header, header.base_offset, now_ms, read_marker(segment.file, position, header))
                 if epochs is not None:
                     epochs.assign(header.partition_leader_epoch, header.base_offset)
         except DamageError as error:

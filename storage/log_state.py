@@ -192,6 +192,7 @@ class LogState:
             or now_ms - active.created_ms >= config.segment_ms
             or last_offset - active.base_offset > RELATIVE_OFFSET_MAX
             or active.index_bytes >= config.segment_index_bytes
+            or (active.has_transactions and active.transactions().is_full)
         ):
             return self.roll(now_ms)
         return active
@@ -228,7 +229,7 @@ class LogState:
         """
         segment = self.segments[index]
         self._begin_segment(end, self.clock_ms, resets=False)
-        segment.cut(end, newest)
+        segment.cut(end, newest, producers.transactions.first_offsets)
         self._drop(index if end == segment.base_offset else index + 1)
         self._ends_at(end, producers)
 

@@ -5,17 +5,18 @@ Methods that are not awaited do not wait for the disk: data goes to the page cac
 `complete_flush` (called by GroupCommit) track how far it is on the disk.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 from ottla.records.batch import BatchHeader
 from ottla.records.buffer import Buffer
+from ottla.records.transactions import AbortedTransaction
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.compaction.compactor import CompactionResult, Compactor
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.leader_epochs import EpochEnd
-from ottla.storage.log_append import AppendInfo
+from ottla.storage.log_append import AppendInfo, LeaderAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
@@ -23,7 +24,6 @@ from ottla.storage.log_recovery import RecoveredLog, begin, recover
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry, ProducerStates
 from ottla.storage.segment import Segment
-from ottla.storage.validated_batches import ValidatedBatches
 
 
 class PartitionLog:
@@ -148,14 +148,37 @@ class PartitionLog:
         """Return the producers that a copy of the log needs if it begins at `offset`."""
         return self._state.producers.before(offset)
 
+    def producer(self, producer_id: int) -> ProducerEntry | None:
+        """Return the state of a producer, or None."""
+        return self._state.producers.get(producer_id)
+
+    # Transactions.
+
+    @property
+    def open_transactions(self) -> Mapping[int, int]:
+        """The first offset of each producer's open transaction, oldest first. It may be below the log start."""
+        return self._state.producers.transactions.first_offsets
+
+    def last_stable_offset(self, high_watermark: int) -> int:
+        """Return the offset below which every transaction is decided: from the log start up to the high watermark."""
+        return max(self._state.producers.transactions.last_stable_offset(high_watermark), self.log_start_offset)
+
+    def aborted_transactions(self, start: int, end: int) -> list[AbortedTransaction]:
+        """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
+
+        Raises LogDamagedError, LogOfflineError.
+        """
+        return log_lookup.aborted_transactions(self._state, start, end)
+
     # Appends and reads.
 
-    def append_as_leader(self, batches: Buffer | ValidatedBatches, leader_epoch: int, now_ms: int) -> AppendInfo:
+    def append_as_leader(self, batches: LeaderAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
         """Validate batches, assign offsets and append them: all or nothing. now_ms: wall clock.
 
         Raises CorruptBatchError, InvalidRecordError, InvalidTimestampError, BatchTooLargeError,
         UnsupportedCompressionError, TransactionalBatchError, OutOfOrderSequenceError, InvalidProducerEpochError,
-        UnfamiliarProducerError, DiskFullError (retriable without changes), LogOfflineError.
+        UnfamiliarProducerError, InvalidTransactionStateError, TransactionCoordinatorFencedError,
+        DiskFullError (retriable without changes), LogOfflineError.
         """
         return log_append.append_as_leader(self._state, batches, leader_epoch, now_ms)
 
@@ -306,9 +329,14 @@ class PartitionLog:
         """
         await self._maintenance.checkpoint()
 
-    async def compact(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
-        """Compact the log if it is worthwhile. Raises LogDamagedError, DiskFullError, LogOfflineError."""
-        return await self._compactor.compact_log(high_watermark=high_watermark, now_ms=now_ms)
+    async def compact(self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True) -> CompactionResult:
+        """Compact the log up to the last stable offset, if it is worthwhile.
+
+        all_in_sync: whether every replica is in the ISR. If not, transaction markers stay: a replica that has the
+        records of a transaction must still get its marker. Raises LogDamagedError, DiskFullError, LogOfflineError.
+        """
+        end_offset = self.last_stable_offset(high_watermark)
+        return await self._compactor.compact_log(end_offset, now_ms, removes_markers=all_in_sync)
 
     async def close_log(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed

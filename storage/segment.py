@@ -1,24 +1,40 @@
 """A data file of a partition log, with its sparse indexes."""
 
+from collections.abc import Mapping
 from sys import maxsize
 
-from ottla.records.batch import HEADER_BYTES, BatchHeader, batch_size, whole_batches
+import msgspec
+
+from ottla.records.batch import (
+    FLAGS_AT,
+    HEADER_BYTES,
+    TRANSACTIONAL_BIT,
+    BatchHeader,
+    batch_size,
+    parse_header,
+    whole_batches,
+)
 from ottla.records.buffer import Buffer
+from ottla.records.transactions import Marker, marker_at
 from ottla.storage import checkpoint
-from ottla.storage.batch_scan import Damage, DamageError, scan_batches, seek
+from ottla.storage.batch_scan import Damage, DamageError, read_marker, scan_batches, seek
 from ottla.storage.disk import Disk, DiskFile
 from ottla.storage.errors import LogDamagedError, UnreadableFileError
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
+from ottla.storage.indexes.transaction_index import TransactionIndex
 from ottla.storage.segment_name import SegmentName
 from ottla.storage.verified_bytes import VerifiedBytes
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps
 
 INDEX_VERSION = 1
+WITH_TRANSACTIONS = 2
+"""The version of the offset index of a segment that also needs a transaction index."""
 RELATIVE_OFFSET_MAX = 2**31 - 1
 _CURSORS_MAX = 16
 _EMPTY = memoryview(b"")
+_transactions_decoder = msgspec.msgpack.Decoder(tuple[int, TransactionIndex])
 
 Placed = tuple[int, int, int, int]
 """A batch in an appended buffer: (position in it, base offset, last offset, max timestamp)."""
@@ -40,11 +56,13 @@ class Segment:
         "_interval",
         "_since_index",
         "_times",
+        "_transactions",
         "base_offset",
         "created_ms",
         "disk",
         "end_offset",
         "file",
+        "has_transactions",
         "last_append_ms",
         "max_timestamp",
         "max_timestamp_offset",
@@ -78,6 +96,8 @@ class Segment:
         self._since_index = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
         self._times: TimeIndex | None = TimeIndex(self.base_offset)
+        self.has_transactions = False
+        self._transactions: TransactionIndex | None = None
         self._cursors: dict[int, int] = {}
 
     @property
@@ -86,7 +106,7 @@ class Segment:
         return f"{self._folder}/{self.name.file_name}"
 
     def side_path(self, suffix: str) -> str:
-        """Return the path of a side file: `index`, `timeindex`, `snapshot`."""
+        """Return the path of a side file: `index`, `timeindex`, `txnindex`, `snapshot`."""
         return f"{self._folder}/{self.name.stem}.{suffix}"
 
     def append(self, data: Buffer, batches: list[Placed]) -> None:
@@ -96,6 +116,9 @@ class Segment:
         self.file.append(data)
         for position, base, last, timestamp in batches:
             self._index_batch(start + position, base, last, timestamp)
+            if data[position + FLAGS_AT] & TRANSACTIONAL_BIT:
+                header = parse_header(data, position)
+                self._index_transaction(header, marker_at(data, position, header))
         self._since_index += len(data)
         self.size = start + len(data)
 
@@ -109,6 +132,43 @@ class Segment:
             if self.max_timestamp >= 0:
                 self.times.append(self.max_timestamp, self.max_timestamp_offset)
         self.end_offset = last + 1
+
+    def _index_transaction(self, header: BatchHeader, marker: Marker | None) -> None:
+        if self._transactions is None:
+            assert not self.has_transactions, f"{self.path} grows after its indexes were released"
+            self._transactions, self.has_transactions = TransactionIndex(), True
+        self._transactions.add(header, marker)
+
+    def transactions(self) -> TransactionIndex:
+        """Return the transaction index. Raises LogDamagedError, OSError.
+
+        Once it was released, each call reads its file, so that memory does not grow with the length of the log.
+        """
+        if not self.has_transactions:
+            return TransactionIndex()
+        return self._transactions or self._saved_transactions(self.size) or self._scan_transactions()
+
+    def _saved_transactions(self, size: int) -> TransactionIndex | None:
+        """Read the transaction index; None if it is missing, damaged or for another size of the segment."""
+        try:
+            saved = checkpoint.read(self.disk, self.side_path("txnindex"))
+        except UnreadableFileError:
+            return None
+        if saved is None or saved[0] != INDEX_VERSION:
+            return None
+        saved_size, index = _transactions_decoder.decode(saved[1])
+        return index if saved_size == size else None
+
+    def _scan_transactions(self) -> TransactionIndex:
+        index = TransactionIndex()
+        try:
+            for position, header in scan_batches(self.file, 0, self.size, verify=True):
+                if header.is_transactional:
+                    index.add(header, read_marker(self.file, position, header))
+        except DamageError as error:
+            raise self._damaged(error.damage) from error
+        self._transactions, self.settled = index, False
+        return index
 
     @property
     def index(self) -> OffsetIndex:
@@ -229,6 +289,8 @@ class Segment:
                     if self._misplaced(header) or header.partition_leader_epoch < epoch:
                         return Damage(position, f"offset {header.base_offset} is out of place")
                     epoch = header.partition_leader_epoch
+                    if header.is_transactional:
+                        self._index_transaction(header, read_marker(self.file, position, header))
                     self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
                     self._since_index += header.size
                     self.size = position + header.size
@@ -248,16 +310,27 @@ class Segment:
     def _forget(self) -> None:
         self._index, self._times = OffsetIndex(self.base_offset), TimeIndex(self.base_offset)
         self._cursors.clear()
+        self._transactions, self.has_transactions = None, False
         self.size, self.end_offset, self._since_index = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
 
-    def cut(self, offset: int, newest: tuple[int, int] | None = None) -> None:
+    def cut(
+        self, offset: int, newest: tuple[int, int] | None = None, open_transactions: Mapping[int, int] | None = None
+    ) -> None:
         """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
 
-        newest: the result of `newest_before`. Raises LogDamagedError, OSError.
+        newest: the result of `newest_before`. open_transactions: the log's at the new end. Without them, this reads the
+        segment. Raises LogDamagedError, OSError.
         """
         newest = newest or run_steps(self.newest_before(offset))
+        transactions = self.transactions()
         self.end_offset, self.size = self.cut_point(offset)
+        if self.has_transactions:
+            self.settled = False
+            if open_transactions is None:
+                self._scan_transactions()
+            else:
+                self._transactions = transactions.truncated(self.end_offset, open_transactions)
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
         self._cursors.clear()
@@ -283,19 +356,23 @@ class Segment:
         return newest
 
     async def save_indexes(self) -> None:
-        """Write both index files, so that the next start need not scan the segment. Raises LogDamagedError, OSError."""
+        """Write the index files, so that the next start need not scan the segment. Raises LogDamagedError, OSError."""
         offsets, timestamps = self.index, self.times
         if self.max_timestamp >= 0:
             timestamps.append(self.max_timestamp, self.max_timestamp_offset)
         size = self.size.to_bytes(8, "big") + self.end_offset.to_bytes(8, "big")
         append_ms = self.last_append_ms.to_bytes(8, "big")
         index, times = size + offsets.encode(), append_ms + timestamps.encode()
-        await checkpoint.write(self.disk, self.side_path("index"), index, INDEX_VERSION)
+        version = WITH_TRANSACTIONS if self.has_transactions else INDEX_VERSION
+        if self.has_transactions:
+            transactions = msgspec.msgpack.encode((self.size, self.transactions()))
+            await checkpoint.write(self.disk, self.side_path("txnindex"), transactions, INDEX_VERSION)
+        await checkpoint.write(self.disk, self.side_path("index"), index, version)
         await checkpoint.write(self.disk, self.side_path("timeindex"), times, INDEX_VERSION)
 
     def release_indexes(self) -> None:
         """Release the indexes from memory; they are loaded from their files when needed."""
-        self._index = self._times = None
+        self._index = self._times = self._transactions = None
         self._cursors.clear()
 
     def load_saved(self) -> bool:
@@ -310,7 +387,8 @@ class Segment:
             if offsets is None or times is None or len(offsets[1]) < 16 or len(times[1]) < 8:
                 return False
             size = int.from_bytes(offsets[1][:8], "big")
-            if size > self.file.size or {offsets[0], times[0]} != {INDEX_VERSION}:
+            transactions = self._saved_transactions(size) if offsets[0] == WITH_TRANSACTIONS else None
+            if size > self.file.size or times[0] != INDEX_VERSION or not (offsets[0] == INDEX_VERSION or transactions):
                 return False
             index = OffsetIndex.decode(self.base_offset, offsets[1][16:], size)
             time_index = TimeIndex.decode(self.base_offset, times[1][8:])
@@ -319,17 +397,18 @@ class Segment:
         self.size, self.end_offset = size, int.from_bytes(offsets[1][8:16], "big")
         self.last_append_ms = int.from_bytes(times[1][:8], "big")
         self._index, self._times = index, time_index
+        self._transactions, self.has_transactions = transactions, transactions is not None
         self.max_timestamp, self.max_timestamp_offset = time_index.last or (-1, -1)
         self._since_index = size - index.floor(self.end_offset)[1]
         return True
 
     def _load(self) -> None:
         end_offset, size, appended = self.end_offset, self.size, self.last_append_ms
+        transactions = self._transactions, self.has_transactions
         loaded = self.load_saved() and (self.end_offset, self.size) == (end_offset, size)
         self.last_append_ms = appended
-        if loaded:
-            return
-        damage = self.rescan(size)
+        damage = None if loaded else self.rescan(size)
+        self._transactions, self.has_transactions = transactions
         if damage is not None and self.size < size:
             raise self._damaged(damage)
         self.end_offset, self.size = end_offset, size

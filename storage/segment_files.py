@@ -9,7 +9,7 @@ from ottla.storage.segment import Segment
 from ottla.storage.segment_name import SegmentName, parse
 from ottla.storage.verified_bytes import VerifiedBytes
 
-SIDE_FILES = ("index", "timeindex", "snapshot")
+SIDE_FILES = ("index", "timeindex", "txnindex", "snapshot")
 REWRITTEN_FILE = "compacted.partial"
 """The file of a segment that is being rewritten. If a crash leaves it behind, the next rewriting removes it."""
 

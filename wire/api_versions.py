@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from ottla.wire.api_keys import ApiKey
 
 MESSAGES: Mapping[int, tuple[int, int]] = {
-    ApiKey.PRODUCE: (3, 11),
+    ApiKey.PRODUCE: (3, 12),
     ApiKey.FETCH: (4, 18),
     ApiKey.LIST_OFFSETS: (1, 10),
     ApiKey.METADATA: (0, 13),
@@ -29,6 +29,11 @@ MESSAGES: Mapping[int, tuple[int, int]] = {
     ApiKey.DELETE_RECORDS: (0, 2),
     ApiKey.INIT_PRODUCER_ID: (0, 5),
     ApiKey.OFFSET_FOR_LEADER_EPOCH: (2, 4),
+    ApiKey.ADD_PARTITIONS_TO_TXN: (0, 3),
+    ApiKey.ADD_OFFSETS_TO_TXN: (0, 4),
+    ApiKey.END_TXN: (0, 5),
+    ApiKey.WRITE_TXN_MARKERS: (1, 2),
+    ApiKey.TXN_OFFSET_COMMIT: (0, 5),
     ApiKey.DESCRIBE_ACLS: (1, 3),
     ApiKey.CREATE_ACLS: (1, 3),
     ApiKey.DELETE_ACLS: (1, 3),
@@ -60,5 +65,5 @@ MESSAGES: Mapping[int, tuple[int, int]] = {
 }
 """The first and last version that can be decoded; `wire.messages` is generated for these."""
 
-ADVERTISED: Mapping[int, tuple[int, int]] = {**MESSAGES, ApiKey.PRODUCE: (0, 11)}
+ADVERTISED: Mapping[int, tuple[int, int]] = {**MESSAGES, ApiKey.PRODUCE: (0, 12)}
 """The versions in the ApiVersions response."""

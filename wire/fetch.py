@@ -10,6 +10,7 @@ from typing import NamedTuple
 from uuid import UUID
 
 from ottla.records.buffer import Buffer
+from ottla.records.transactions import AbortedTransaction
 from ottla.wire.primitives import write_bytes, write_compact_bytes, write_uvarint
 from ottla.wire.produce import NodeEndpoint, write_endpoints, write_leader
 
@@ -21,6 +22,7 @@ _CURRENT_LEADER_TAG = 1
 _THROTTLE_ERROR_SESSION = struct.Struct(">ihi")
 _INT32 = struct.Struct(">i")
 _PARTITION = struct.Struct(">ihqq")
+_ABORTED = struct.Struct(">qq")
 _INT64 = struct.Struct(">q")
 
 
@@ -36,6 +38,8 @@ class PartitionFetched(NamedTuple):
     leader_epoch: int = -1
     preferred_read_replica: int = -1
     last_stable_offset: int = -1
+    aborted: Sequence[AbortedTransaction] | None = None
+    """None unless the client reads committed records."""
 
 
 class TopicFetched(NamedTuple):
@@ -91,8 +95,11 @@ def _write_head(out: bytearray, each: PartitionFetched, version: int) -> None:
     out += _PARTITION.pack(each.partition, each.error_code, each.high_watermark, each.last_stable_offset)
     if version >= 5:
         out += _INT64.pack(each.log_start_offset)
-    # The list of aborted transactions is null.
-    out += b"\x00" if flexible else b"\xff\xff\xff\xff"
+    _write_count(out, -1 if each.aborted is None else len(each.aborted), flexible)
+    for producer_id, first_offset, _ in each.aborted or ():
+        out += _ABORTED.pack(producer_id, first_offset)
+        if flexible:
+            out.append(0)
     if version >= 11:
         out += _INT32.pack(each.preferred_read_replica)
     if flexible:

@@ -54,6 +54,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         self._turn = asyncio.Lock()
         self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
         """Runs when a shard has committed records of one key and applied them."""
+        self.on_loaded: Callbacks[()] = Callbacks()
 
     async def run_shards(self) -> None:
         """Load new shards until cancelled."""
@@ -109,18 +110,24 @@ class CoordinatorRuntime(Generic[MachineT]):
     async def _load(self, shard: CoordinatorShard[MachineT]) -> None:
         try:
             await shard.load(self._turn)
+            self.on_loaded.run()
         except OttlaError as error:
             # The shard stays unavailable, because a part of its state is missing.
             log.error("coordinator cannot load", partition=shard.partition.name, error=str(error))
 
     def shard(self, key: str) -> CoordinatorShard[MachineT]:
         """Return the shard of a key. Raises NotCoordinatorError."""
-        topic = self._topic
-        if topic is None:
+        return self.shard_at(partition_for(key, len(self._existing_topic().partitions)))
+
+    def _existing_topic(self) -> TopicImage:
+        if self._topic is None:
             raise NotCoordinatorError(f"{self._name} does not exist yet: look up the coordinator")
-        number = partition_for(key, len(topic.partitions))
+        return self._topic
+
+    def shard_at(self, number: int) -> CoordinatorShard[MachineT]:
+        """Return the shard of a partition. Raises NotCoordinatorError."""
         self._require_role(number)
-        shard = self._shards.get(TopicIdPartition(topic.topic_id, number))
+        shard = self._shards.get(TopicIdPartition(self._existing_topic().topic_id, number))
         if shard is None:
             raise NotCoordinatorError(f"this node has just begun to lead {self._name}-{number}: try again")
         return shard

@@ -5,12 +5,13 @@ It loads the stored records, appends new decisions, and answers once they are co
 
 import asyncio
 from collections.abc import Iterator, Sequence
+from functools import cached_property
 from itertools import count
 from typing import Any, Generic, TypeVar
 
 from ottla.callbacks import Callbacks
 from ottla.clock import Clock
-from ottla.cluster.coordination.batches import batches
+from ottla.cluster.coordination.batches import batches, stored_records
 from ottla.cluster.coordination.deadlines import Deadlines
 from ottla.cluster.coordination.errors import (
     CoordinatorLoadInProgressError,
@@ -19,16 +20,25 @@ from ottla.cluster.coordination.errors import (
     StateTooLargeError,
 )
 from ottla.cluster.coordination.replicas import Replicas
-from ottla.cluster.coordination.state_machine import CoordinatorEvent, CoordinatorRequest, MachineT, TracksOffsets
+from ottla.cluster.coordination.state_machine import (
+    CoordinatorEvent,
+    CoordinatorRequest,
+    JoinsTransactions,
+    MachineT,
+    TracksOffsets,
+)
 from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import Appended, Partition
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
 from ottla.node_log import get_logger
+from ottla.records.record import Record
 from ottla.records.stream import decode_batches
+from ottla.records.transactions import Marker
 from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.log_append import LeaderAppend, MarkerAppend, TransactionalAppend
 
 log = get_logger("coordination")
 
@@ -93,12 +103,8 @@ class CoordinatorShard(Generic[MachineT]):
         offset, taken, now = self.partition.log.log_start_offset, 0, self._now()
         while offset < end:
             found = self.partition.read(offset, LOAD_BYTES, end_offset=end)
-            for record in decode_batches(found.batches):
-                if record.key is None:
-                    continue
-                if self._offset_tracker is not None:
-                    self._offset_tracker.next_at(record.offset)
-                self.machine.read(record.key, record.value, now)
+            for producer_id, record in stored_records(found.batches):
+                self._load_record(producer_id, record, now)
                 taken += 1
                 if taken == RECORDS_PER_STEP:
                     yield taken
@@ -107,6 +113,24 @@ class CoordinatorShard(Generic[MachineT]):
         yield taken
         for _ in self.machine.read_all():
             yield 0
+
+    def _load_record(self, producer_id: int, record: Record | Marker, now: Timestamps) -> None:
+        if isinstance(record, Marker):
+            self._transactional.end_transaction(record)
+        elif record.key is None:
+            return
+        elif producer_id >= 0 and record.value is not None:
+            self._transactional.read_pending(producer_id, record.key, record.value)
+        else:
+            if self._offset_tracker is not None:
+                self._offset_tracker.next_at(record.offset)
+            self.machine.read(record.key, record.value, now)
+
+    @cached_property
+    def _transactional(self) -> JoinsTransactions:
+        machine: object = self.machine
+        assert isinstance(machine, JoinsTransactions), f"{self.partition.name} has a transaction"
+        return machine
 
     async def _committed_to(self, offset: int) -> None:
         moved = asyncio.Event()
@@ -177,6 +201,21 @@ class CoordinatorShard(Generic[MachineT]):
                 self._perform(step, key)
             self._schedule(key)
 
+    def append_marker(self, append: MarkerAppend) -> Appended:
+        """Append a transaction marker. The machine applies it when it is committed, before anybody who waits for that
+        continues (KAFKA-17507). Raises CoordinatorError and the errors of an append.
+        """
+        self.require_loaded()
+
+        def apply_marker() -> CoordinatorStep[Any]:
+            self._transactional.end_transaction(append.marker)
+            return CoordinatorStep()
+
+        appended = self._append(append, self._now())
+        if not appended.duplicate:
+            self._apply_when_committed(appended, CoordinatorStep(on_commit=apply_marker), None)
+        return appended
+
     def _perform(self, step: CoordinatorStep[Any], key: str | None) -> None:
         if self.closed.is_set():
             return
@@ -184,16 +223,22 @@ class CoordinatorShard(Generic[MachineT]):
             self._kept(step, key, -1)
             return
         now = self._now()
-        max_bytes = self.partition.log.config.max_message_bytes
+        data = batches(step.records, now.wall_ms, self.partition.log.config.max_message_bytes, step.producer)
+        append = data if step.producer is None else TransactionalAppend(data, step.producer, from_coordinator=True)
         try:
-            appended = self.partition.append_as_leader(
-                batches(step.records, now.wall_ms, max_bytes), acks_all=True, now_wall_ms=now.wall_ms, now_ms=now.now_ms
-            )
-            self._replicas.request_flush(self.partition)
-            done = self.partition.committed(appended)
+            appended = self._append(append, now)
         except OttlaError as error:
             self._lost(step, error, key)
             return
+        self._apply_when_committed(appended, step, key)
+
+    def _append(self, append: LeaderAppend, now: Timestamps) -> Appended:
+        appended = self.partition.append_as_leader(append, acks_all=True, now_wall_ms=now.wall_ms, now_ms=now.now_ms)
+        self._replicas.request_flush(self.partition)
+        return appended
+
+    def _apply_when_committed(self, appended: Appended, step: CoordinatorStep[Any], key: str | None) -> None:
+        done = self.partition.committed(appended)
         if done is None:
             self._kept(step, key, appended.base_offset)
             return
@@ -214,7 +259,10 @@ class CoordinatorShard(Generic[MachineT]):
             return
         if self._offset_tracker is not None:
             self._offset_tracker.next_at(offset)
-        self.machine.replay(step.records)
+        if step.producer is None:
+            self.machine.replay(step.records)
+        else:
+            self._transactional.replay_pending(step.producer.producer_id, step.records)
         self._send(step.answers)
         if step.on_commit is not None:
             self._perform(step.on_commit(), key)

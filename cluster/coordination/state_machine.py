@@ -9,6 +9,7 @@ from typing import Any, Protocol, TypeVar, runtime_checkable
 
 from ottla.cluster.coordination.step import CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.records.transactions import Marker
 
 AnswerT = TypeVar("AnswerT")
 
@@ -67,6 +68,23 @@ class TracksOffsets(Protocol):
 
     def next_at(self, offset: int, /) -> None:
         """Set the offset of the record read or replayed next; other records of the same step follow it."""
+        ...
+
+
+@runtime_checkable
+class JoinsTransactions(Protocol):
+    """A machine with records that belong to a producer's transaction. They take effect with its commit marker."""
+
+    def read_pending(self, producer_id: int, key: bytes, value: bytes, /) -> None:
+        """Load one record of a transaction, instead of `read`."""
+        ...
+
+    def replay_pending(self, producer_id: int, records: Sequence[Any], /) -> None:
+        """Apply the records of a step that has a producer, instead of `replay`."""
+        ...
+
+    def end_transaction(self, marker: Marker, /) -> None:
+        """Apply a marker, during loading or afterwards."""
         ...
 
 

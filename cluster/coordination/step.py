@@ -12,6 +12,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 import msgspec
 
 from ottla.errors import OttlaError
+from ottla.records.transactions import ProducerIdAndEpoch
 
 AnswerT = TypeVar("AnswerT")
 RecordT = TypeVar("RecordT")
@@ -41,6 +42,8 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
     answers: list[CoordinatorReply] = msgspec.field(default_factory=list)
     on_commit: Callable[[], Self] | None = None
     on_failure: Callable[[OttlaError], Self] | None = None
+    producer: ProducerIdAndEpoch | None = None
+    """The records belong to this producer's transaction (`JoinsTransactions`)."""
 
     def answer(self, pending_reply: PendingReply[AnswerT], response: AnswerT | OttlaError) -> Self:
         """Add an answer."""

@@ -6,12 +6,13 @@ they are committed, so a client never reads one that is lost in a failover.
 
 import random
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 
 from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
-from ottla.cluster.groups.errors import GroupIdNotFoundError
+from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
 from ottla.cluster.groups.mixed.groups import GroupTable
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
@@ -20,6 +21,7 @@ from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.formats import unknown_format
+from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 
 
@@ -79,7 +81,22 @@ class Coordinator:
 
     def read_all(self) -> Iterator[None]:
         """Decode and apply the loaded offsets in steps."""
-        return self._kept.replay(self.offsets)
+        yield from self._kept.replay(self.offsets)
+        yield from self._kept.replay_pending(self.offsets)
+
+    def read_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
+        """Load an offset of a transaction."""
+        self._kept.load_pending(producer_id, key, value)
+
+    def replay_pending(self, producer_id: int, records: Iterable[GroupRecord]) -> None:
+        """Apply the offsets of an open transaction."""
+        for record in records:
+            self.offsets.replay_pending(producer_id, record)
+
+    def end_transaction(self, marker: Marker) -> None:
+        """Apply or drop the offsets of a transaction. The loader has them until `read_all`."""
+        self._kept.load_marker(marker)
+        self.offsets.end_transaction(marker)
 
     def replay(self, records: Iterable[GroupRecord]) -> None:
         """Apply committed offsets."""
@@ -119,7 +136,7 @@ class Coordinator:
 
     def exists(self, group_id: str) -> bool:
         """Return whether a group has or had members, or has offsets."""
-        return group_id in self.groups or bool(self.offsets.of(group_id))
+        return group_id in self.groups or bool(self.offsets.of(group_id) or self.offsets.unstable(group_id))
 
     def group_ids(self) -> list[str]:
         """Return all groups, including those that only have offsets."""
@@ -136,16 +153,25 @@ class Coordinator:
         positions: Mapping[OffsetPartition, CommittedOffset],
         request: OffsetCommitRequest,
         now: Timestamps,
+        producer: ProducerIdAndEpoch | None = None,
     ) -> GroupStep:
-        """Store offsets. They can be read once they are committed."""
-        self.check_commit(request, now)
-        return self.offsets.commit(group_id, positions)
+        """Store offsets. They can be read once they are committed, and so is the transaction of `producer`, if any."""
+        if producer is None:
+            self.check_commit(request, now)
+        # A producer from before KIP-447 names no member, and is fenced by its transactional id alone.
+        elif request.generation_id_or_member_epoch >= 0 or request.member_id or request.group_instance_id:
+            # The member has the current generation. A producer cannot wait for the assignment, as a consumer would.
+            with suppress(RebalanceInProgressError):
+                self.check_commit(request, now)
+        step = self.offsets.commit(group_id, positions)
+        step.producer = producer
+        return step
 
     def delete_group(self, group_id: str) -> GroupStep:
         """Delete a group without members, and its offsets. It disappears when the deletion is committed."""
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
-        positions = self.offsets.of(group_id)
+        positions = self.offsets.partitions(group_id)
         step = self.groups.delete(group_id)
         step.records[:0] = [tombstone(group_id, where) for where in positions]
         return step

@@ -183,6 +183,10 @@ class Coordinators:
         self._see_topics()
         return self._runtime.shard(group_id)
 
+    def shard_at(self, partition: int) -> CoordinatorShard[Coordinator]:
+        """Return the shard of a partition of `__consumer_offsets`. Raises NotCoordinatorError."""
+        return self._runtime.shard_at(partition)
+
     def has(self, group_id: str) -> bool:
         """Return whether this broker coordinates the group, with or without a lease."""
         return self._runtime.has(group_id)

@@ -4,7 +4,9 @@ import struct
 from collections.abc import Iterator
 
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition
+from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
+from ottla.records.transactions import Marker
 
 POSITIONS_PER_STEP = 500
 """Takes a millisecond or two."""
@@ -28,12 +30,22 @@ class OffsetLoader:
 
     def __init__(self) -> None:
         self._last: dict[bytes, bytes | None] = {}
+        self._pending = PendingOffsets[bytes, bytes]()
 
     def load_record(self, key: bytes, value: bytes | None) -> None:
         """Add one record, in the order of the log."""
         # An older key version may refer to the same partition, so the order of the last records matters.
         self._last.pop(key, None)
         self._last[key] = value
+        self._pending.supersede(key)
+
+    def load_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
+        """Add one record of a transaction."""
+        self._pending.add(producer_id, key, value)
+
+    def load_marker(self, marker: Marker) -> None:
+        """End a transaction."""
+        self._last |= self._pending.end(marker.producer.producer_id, commit=marker.commit)
 
     def replay(self, offsets: CommittedOffsets) -> Iterator[None]:
         """Apply all offsets in steps. Raises DamagedGroupRecordError."""
@@ -46,6 +58,17 @@ class OffsetLoader:
             if number % POSITIONS_PER_STEP == 0:
                 yield
         self._last.clear()
+
+    def replay_pending(self, offsets: CommittedOffsets) -> Iterator[None]:
+        """Hand over the offsets of open transactions in steps, after `replay`. Raises DamagedGroupRecordError."""
+        pending, self._pending = self._pending, PendingOffsets()
+        for number, (key, values) in enumerate(pending.by_key.items(), 1):
+            for producer_id, value in values.items():
+                record = decode_record(key, value)
+                assert record is not None
+                offsets.replay_pending(producer_id, record)
+            if number % POSITIONS_PER_STEP == 0:
+                yield
 
 
 def _replay_any(offsets: CommittedOffsets, key: bytes, value: bytes | None) -> None:

@@ -5,12 +5,14 @@ Only offsets that are committed in the log can be read, so a failover never reve
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import NamedTuple
 
 from ottla.cluster.clocks.recorded_times import ClockLag
+from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue
 from ottla.cluster.groups.step import GroupStep
+from ottla.records.transactions import Marker
 
 
 class CommittedOffset(NamedTuple):
@@ -41,6 +43,7 @@ class CommittedOffsets:
         self._groups: dict[str, dict[OffsetPartition, CommittedOffset]] = {}
         # group -> partition -> number of commits in progress.
         self._coming: dict[str, Counter[OffsetPartition]] = {}
+        self._pending: dict[str, PendingOffsets[OffsetPartition, CommittedOffset]] = {}
 
     def of(self, group: str) -> Mapping[OffsetPartition, CommittedOffset]:
         """Return all offsets of a group."""
@@ -50,9 +53,35 @@ class CommittedOffsets:
         """Return the groups that have offsets."""
         return self._groups.keys()
 
+    def unstable(self, group: str) -> Collection[OffsetPartition]:
+        """Return the partitions whose offsets an open transaction may still change (KIP-447)."""
+        return self._pending[group].by_key if group in self._pending else ()
+
+    def partitions(self, group: str) -> Collection[OffsetPartition]:
+        """Return the partitions that have an offset or may be about to get one. A deletion must cover all of them."""
+        return dict.fromkeys([*self.of(group), *self._coming.get(group, ()), *self.unstable(group)])
+
+    def replay_pending(self, producer_id: int, record: GroupRecord) -> None:
+        """Apply a record of an open transaction."""
+        key, value = record
+        assert isinstance(key, OffsetCommitKey)
+        assert isinstance(value, OffsetCommitValue)
+        pending = self._pending.setdefault(key.group, PendingOffsets())
+        pending.add(producer_id, OffsetPartition(key.topic, key.partition), _offset_of(value))
+
+    def end_transaction(self, marker: Marker) -> None:
+        """Apply or drop the offsets of a transaction."""
+        for group, pending in list(self._pending.items()):
+            for where, position in pending.end(marker.producer.producer_id, commit=marker.commit).items():
+                self.put(group, where, position)
+            if not pending.by_key:
+                del self._pending[group]
+
     def replay(self, key: OffsetCommitKey, value: OffsetCommitValue | None) -> None:
         """Apply a committed record."""
         where = OffsetPartition(key.topic, key.partition)
+        if key.group in self._pending:
+            self._pending[key.group].supersede(where)
         if value is None:
             found = self._groups.get(key.group)
             if found is not None:
@@ -60,10 +89,7 @@ class CommittedOffsets:
                 if not found:
                     del self._groups[key.group]
             return
-        position = CommittedOffset(
-            value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp
-        )
-        self.put(key.group, where, position)
+        self.put(key.group, where, _offset_of(value))
 
     def put(self, group: str, where: OffsetPartition, position: CommittedOffset) -> None:
         """Store a committed offset."""
@@ -71,7 +97,7 @@ class CommittedOffsets:
 
     def has_pending_commits(self, group: str) -> bool:
         """Return whether commits are in progress: then the known offsets are outdated."""
-        return group in self._coming
+        return group in self._coming or group in self._pending
 
     def commit(self, group: str, positions: Mapping[OffsetPartition, CommittedOffset]) -> GroupStep:
         """Store offsets. They can be read once they are committed."""
@@ -106,7 +132,7 @@ class CommittedOffsets:
         """
         steps = []
         for group, known in self._groups.items():
-            coming = self._coming.get(group, ())
+            coming = {*self._coming.get(group, ()), *self.unstable(group)}
             noted = {
                 where: position._replace(
                     committed_wall_ms=behind.corrected(position.committed_wall_ms),
@@ -122,7 +148,7 @@ class CommittedOffsets:
 
     def delete(self, group: str, partitions: Iterable[OffsetPartition]) -> GroupStep:
         """Delete the offsets of these partitions, which the caller has checked."""
-        known = self.of(group)
+        known = self.partitions(group)
         return GroupStep(records=[tombstone(group, each) for each in partitions if each in known])
 
     def forget(self, topics: Iterable[str]) -> GroupStep:
@@ -132,9 +158,8 @@ class CommittedOffsets:
         """
         gone = frozenset(topics)
         records = []
-        for group in dict.fromkeys([*self._groups, *self._coming]):
-            known = dict.fromkeys([*self.of(group), *self._coming.get(group, ())])
-            records += [tombstone(group, where) for where in known if where.topic in gone]
+        for group in dict.fromkeys([*self._groups, *self._coming, *self._pending]):
+            records += [tombstone(group, where) for where in self.partitions(group) if where.topic in gone]
         return GroupStep(records=records)
 
     def expired(
@@ -157,6 +182,12 @@ class CommittedOffsets:
             if over:
                 gone.append(tombstone(group, where))
         return gone
+
+
+def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
+    return CommittedOffset(
+        value.offset, value.leader_epoch, value.metadata, value.commit_timestamp, value.expire_timestamp
+    )
 
 
 def tombstone(group: str, where: OffsetPartition) -> GroupRecord:

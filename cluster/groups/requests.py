@@ -14,6 +14,7 @@ from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -96,13 +97,14 @@ class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):
 
 
 class Commit(_KafkaRequest[OffsetCommitRequest], frozen=True):
-    """Commit offsets; the request identifies the member."""
+    """Commit offsets; the request identifies the member. producer: they belong to its transaction."""
 
     positions: Mapping[OffsetPartition, CommittedOffset]
+    producer: ProducerIdAndEpoch | None = None
 
     def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], now: Timestamps) -> GroupStep:
         """Check the member and store the offsets."""
-        step = coordinator.commit(self.key, self.positions, self.request, now)
+        step = coordinator.commit(self.key, self.positions, self.request, now, self.producer)
         return step.answer(pending_reply, None)
 
 

@@ -57,7 +57,7 @@ from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.standard_authorizer import StandardAuthorizer
 from ottla.cluster.services.acls import AclService
 from ottla.cluster.services.admin import AdminService, ProducerIdManager
-from ottla.cluster.services.coordinator_locator import CoordinatorLocator
+from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
@@ -67,10 +67,13 @@ from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.cluster.services.transaction_markers import MarkerSender, MarkerWriter
+from ottla.cluster.services.transactions import TransactionService
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
 from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.controller import Controller
@@ -133,6 +136,7 @@ class Broker:
         self._make_replicas()
         self._make_groups()
         self._make_handlers()
+        self._make_transactions()
         self._make_reporting()
         self._connect()
 
@@ -284,6 +288,7 @@ class Broker:
             self.replicas,
             self.clock,
             DynamicConfig(self.node_id, self.metadata, self.config.static),
+            self.metadata,
             self.config.log_retention_check_interval_ms,
             self.directory.loaded_ms,
         )
@@ -329,6 +334,18 @@ class Broker:
         )
         self._make_deliveries()
         self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation)
+
+    def _make_transactions(self) -> None:
+        """Create the transaction coordinators, their service, and the parts that send and append markers."""
+        config = DynamicConfig(self.node_id, self.metadata, self.config.static)
+        coordinators = TransactionCoordinators(self.replicas, self.partitions, self.clock, config, self.producer_ids)
+        location = TransactionCoordinatorLocator(self.admin, self.advertised_metadata, self.leader_liveness)
+        self.transaction_coordinators = coordinators
+        self.transactions = TransactionService(
+            coordinators, location, self.group_location, self.admin, self.rpc, self.authorizer
+        )
+        self.markers = MarkerWriter(self.partitions, self.coordinators, self.clock, self.authorizer)
+        self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
 
     def _make_deliveries(self) -> None:
         """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
@@ -377,10 +394,12 @@ class Broker:
         self.follower.on_roles.add(self.pulls.roles_changed)
         self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
         self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
+        self.follower.on_roles.add(self.transaction_coordinators.runtime.roles_changed)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)
         self.lease.on_end.add(self.coordinators.lease_ended)
         self.lease.on_end.add(self.delay_leader.runtime.lease_ended)
+        self.lease.on_end.add(self.transaction_coordinators.runtime.lease_ended)
         self.lease.on_end.add(self.replicas.lease_ended)
         self.lease.on_service.add(self.deliveries.service_changed)
         self.driver.on_shortage.add(self.lease.cannot_follow)

@@ -41,6 +41,8 @@ class Lifecycle:
                         broker.disk_stalls.watch_syncs(),
                         broker.follower.follow_metadata(),
                         broker.coordinators.run_coordinators(),
+                        broker.transaction_coordinators.run_coordinators(),
+                        broker.marker_sender.send_markers(),
                         broker.delays.run_delay_service(),
                         broker.housekeeping.run_housekeeping(),
                         broker.deliveries.run_consumers(),

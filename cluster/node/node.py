@@ -371,6 +371,8 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         authorizer=broker.authorizer,
         acls=broker.acls,
         users=broker.users,
+        transactions=broker.transactions,
+        markers=broker.markers,
     )
 
 

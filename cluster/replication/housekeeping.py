@@ -13,6 +13,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.errors import OttlaError
+from ottla.kraft.metadata_cache import Metadata
 from ottla.node_log import get_logger
 
 log = get_logger("housekeeping")
@@ -33,10 +34,12 @@ class Housekeeping:
         replicas: ReplicaManager,
         clock: Clock,
         config: DynamicConfig,
+        metadata: Metadata,
         interval_ms: int = 30_000,
         loaded_ms: int | None = None,
     ) -> None:
         self._config = config
+        self._metadata = metadata
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._replicas = replicas
         self._clock = clock
@@ -141,7 +144,11 @@ class Housekeeping:
             )
 
     async def _compact(self, partition: Partition, now_ms: int) -> None:
-        done = await partition.log.compact(high_watermark=partition.high_watermark, now_ms=now_ms)
+        registration = self._metadata.image.partition(*partition.identity)
+        all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
+        done = await partition.log.compact(
+            high_watermark=partition.high_watermark, now_ms=now_ms, all_in_sync=all_in_sync
+        )
         if done.unreadable:
             log.warning(
                 "compaction skipped batches that cannot be read",

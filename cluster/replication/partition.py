@@ -21,10 +21,10 @@ from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
+from ottla.storage.log_append import LeaderAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
-from ottla.storage.validated_batches import ValidatedBatches
 
 
 class TopicIdPartition(NamedTuple):
@@ -106,8 +106,8 @@ class Partition:
 
     @property
     def last_stable_offset(self) -> int:
-        """Return the high watermark: without transactions it equals the last stable offset."""
-        return self.high_watermark
+        """Every transaction below it is decided. Log start <= last stable offset <= high watermark."""
+        return self.log.last_stable_offset(self.role.high_watermark)
 
     @property
     def leader_epoch(self) -> int:
@@ -187,9 +187,7 @@ class Partition:
         self._guard.require_room(self.name)
         return state
 
-    def append_as_leader(
-        self, batches: Buffer | ValidatedBatches, *, acks_all: bool, now_wall_ms: int, now_ms: int
-    ) -> Appended:
+    def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> Appended:
         """Check and append in one step. Raises the errors of `require_writable` and of the log."""
         state = self.require_writable(acks_all=acks_all)
         end_before = self.log.log_end_offset
@@ -240,8 +238,10 @@ class Partition:
             self._waiters.append(waiter)
         return done
 
-    def read_to_high_watermark(self, offset: int, max_bytes: int, *, min_one_batch: bool = True) -> LogRead:
-        """Read whole batches below the high watermark.
+    def read_to_high_watermark(
+        self, offset: int, max_bytes: int, *, min_one_batch: bool = True, only_stable: bool = False
+    ) -> LogRead:
+        """Read whole batches below the high watermark, or with `only_stable` below the last stable offset.
 
         Raises OffsetOutOfRangeError, or ReplicaBehindError for an offset beyond the end of a follower's log, which
         only the leader can judge.
@@ -260,7 +260,8 @@ class Partition:
                 f"offset {offset} of {self.name} is outside {self.log.log_start_offset} (earliest) to "
                 f"{self.high_watermark} (latest)"
             )
-        return self.read(offset, max_bytes, end_offset=self.high_watermark, min_one_batch=min_one_batch)
+        end_offset = self.last_stable_offset if only_stable else self.high_watermark
+        return self.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
 
     def read(self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True) -> LogRead:
         """Read whole batches below `end_offset`, committed or not.

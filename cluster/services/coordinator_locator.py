@@ -1,4 +1,4 @@
-"""Finds a group's coordinator. The offsets topic is created when it is first needed."""
+"""Finds the coordinators of groups and of transactional ids."""
 
 from typing import Protocol
 
@@ -10,9 +10,45 @@ from ottla.cluster.security.authorization.requirements import GROUP
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
+from ottla.kraft.metadata.errors import UnsupportedMetadataLevelError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.records import TRANSACTIONS_LEVEL
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.kraft.metadata_cache import Metadata
+
+
+class CoordinatorTopic:
+    """An internal topic whose leaders are coordinators. Methods raise CoordinatorNotAvailableError."""
+
+    def __init__(self, topic: InternalTopic, metadata: Metadata, leader_liveness: LeaderLiveness) -> None:
+        self._topic = topic
+        self._metadata = metadata
+        self._leader_liveness = leader_liveness
+
+    async def partition_of(self, key: str) -> int:
+        """Return the partition that stores a group or a transactional id. The first call creates the topic."""
+        topic = self._metadata.image.topics_by_name.get(self._topic.name)
+        if topic is None:
+            await self._topic.create()
+            # Its leaders need a moment to learn that they lead. Clients retry after a pause, as with Kafka.
+            raise CoordinatorNotAvailableError(f"{self._topic.name} is being created: try again")
+        return partition_for(key, len(topic.partitions))
+
+    def leader(self, image: MetadataImage, number: int) -> int:
+        """Return the leader of a partition, or -1."""
+        registration = image.partition(self._topic.name, number)
+        return -1 if registration is None else registration.leader
+
+    async def live_leader(self, key: str) -> int:
+        """Return the coordinator of a key. If it may be dead, wait a moment for its successor."""
+        number = await self.partition_of(key)
+        await self._leader_liveness.settled(lambda image: (self.leader(image, number),))
+        leader = self.leader(self._metadata.image, number)
+        if leader < 0:
+            raise CoordinatorNotAvailableError(
+                f"{self._topic.name}-{number}, which stores {key!r}, has no leader at the moment"
+            )
+        return leader
 
 
 class GroupRequest(Protocol):
@@ -36,9 +72,7 @@ class CoordinatorLocator:
         self, admin: AdminService, metadata: Metadata, leader_liveness: LeaderLiveness, authorizer: Authorizer
     ) -> None:
         self._authorizer = authorizer
-        self._metadata = metadata
-        self._leader_liveness = leader_liveness
-        self._offsets = InternalTopic(admin, OFFSETS_TOPIC)
+        self.topic = CoordinatorTopic(InternalTopic(admin, OFFSETS_TOPIC), metadata, leader_liveness)
 
     async def find(self, request: GroupRequest) -> int:
         """Return the id of the coordinator for a request of this node. Raises the errors of `coordinator`."""
@@ -51,22 +85,46 @@ class CoordinatorLocator:
     async def coordinator(self, caller: Caller, group_id: str) -> int:
         """Return the id of the group's coordinator. Raises AuthorizationError, CoordinatorNotAvailableError."""
         self._authorizer.authorize(caller, "FindCoordinator", GROUP, group_id)
-        image = self._metadata.image
-        topic = image.topics_by_name.get(OFFSETS_TOPIC)
-        if topic is None:
-            await self._offsets.create()
-            # Its leaders need a moment to learn that they lead. Clients retry after a pause, as with Kafka.
-            raise CoordinatorNotAvailableError(f"{OFFSETS_TOPIC} is being created: try again")
-        number = partition_for(group_id, len(topic.partitions))
-        await self._leader_liveness.settled(lambda image: _leader(image, number))
-        (leader,) = _leader(self._metadata.image, number) or (-1,)
-        if leader < 0:
-            raise CoordinatorNotAvailableError(
-                f"{OFFSETS_TOPIC}-{number}, which stores group {group_id!r}, has no leader at the moment"
-            )
-        return leader
+        return await self.topic.live_leader(group_id)
 
 
-def _leader(image: MetadataImage, number: int) -> tuple[int, ...]:
-    found = image.partition(OFFSETS_TOPIC, number)
-    return () if found is None else (found.leader,)
+class TransactionRequest(Protocol):
+    """A request to the coordinator of a transactional id."""
+
+    @property
+    def key(self) -> str:
+        """The transactional id."""
+        ...
+
+
+class TransactionCoordinatorLocator:
+    """Finds the node that coordinates a transactional id, also as an `RpcTarget`.
+
+    Methods raise UnsupportedMetadataLevelError and CoordinatorNotAvailableError.
+    """
+
+    def __init__(self, admin: AdminService, metadata: Metadata, leader_liveness: LeaderLiveness) -> None:
+        self._admin = admin
+        self._topic = CoordinatorTopic(InternalTopic(admin, TRANSACTIONS_TOPIC), metadata, leader_liveness)
+
+    async def require_level(self) -> None:
+        """Check that the cluster's metadata level has transactions. It may just have been raised."""
+        if self._admin.image.metadata_level < TRANSACTIONS_LEVEL and not await self._admin.catch_up():
+            raise CoordinatorNotAvailableError("this node cannot reach a controller: try again")
+        if (level := self._admin.image.metadata_level) < TRANSACTIONS_LEVEL:
+            raise UnsupportedMetadataLevelError.of_feature("transactions", TRANSACTIONS_LEVEL, level)
+
+    async def coordinator(self, transactional_id: str) -> int:
+        """Return the id of the coordinator, for a client."""
+        await self.require_level()
+        return await self._topic.live_leader(transactional_id)
+
+    async def find(self, request: TransactionRequest) -> int:
+        """Return the id of the coordinator for a request of this node, or -1."""
+        await self.require_level()
+        number = await self._topic.partition_of(request.key)
+        return self._topic.leader(self._admin.image, number)
+
+    def describe(self, request: TransactionRequest) -> str:
+        """Name the target in a message."""
+        return f"the coordinator of transactional id {request.key!r}"

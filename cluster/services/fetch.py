@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Iterable, Sequence
+from enum import Enum
 from functools import partial
 from typing import NamedTuple
 
@@ -13,10 +14,14 @@ from ottla.cluster.replication.read_replica import nearest_replica
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
+from ottla.records.stream import end_offset
+from ottla.records.transactions import AbortedBatches, AbortedTransaction
 
 EMPTY = memoryview(b"")
 A_ROUND = 20
 """Number of partitions that are read before the event loop gets control."""
+FILTERED_BATCHES_MAX = 500
+"""A read from which aborted batches are removed ends after this many batches, which take a millisecond."""
 
 
 class FetchPosition(NamedTuple):
@@ -32,6 +37,17 @@ class FetchPosition(NamedTuple):
     subscription_id: int = 0
 
 
+class Isolation(Enum):
+    """Which records of transactions a reader gets."""
+
+    READ_COMMITTED = "read_committed"
+    """Those below the last stable offset, without aborted batches. Markers stay."""
+    READ_STABLE = "read_stable"
+    """All below the last stable offset. This is Kafka's `read_committed`, whose clients drop aborted batches."""
+    READ_UNCOMMITTED = "read_uncommitted"
+    """All below the high watermark."""
+
+
 class FetchClient(NamedTuple):
     """The options of a reader. any_replica: followers may serve it too (KIP-392). near: returns whether a node is in
     the reader's rack; None if the reader must not be sent to another replica.
@@ -39,6 +55,7 @@ class FetchClient(NamedTuple):
 
     any_replica: bool = False
     near: Callable[[int], bool] | None = None
+    isolation: Isolation = Isolation.READ_COMMITTED
 
 
 FROM_LEADER = FetchClient()
@@ -47,7 +64,7 @@ FROM_LEADER = FetchClient()
 class Fetched(NamedTuple):
     """The result for one partition. batches: complete ones; the first may begin before the requested offset.
     next_offset: the offset after the last batch. read_from: the node to read from instead, or -1. last_stable_offset:
-    no transaction below it is open.
+    no transaction below it is open. aborted: the aborted transactions in `batches`, by first offset.
     """
 
     topic: str
@@ -59,6 +76,7 @@ class Fetched(NamedTuple):
     next_offset: int = -1
     read_from: int = -1
     last_stable_offset: int = -1
+    aborted: Sequence[AbortedTransaction] = ()
 
     @property
     def urgent(self) -> bool:
@@ -104,9 +122,16 @@ class FetchService:
                 elsewhere = _preferred_replica(partition, request, reader.near)
                 if elsewhere is not None:
                     return elsewhere
-            read = partition.read_to_high_watermark(
-                request.offset, min(max_bytes, request.max_bytes), min_one_batch=min_one_batch
+            batches, next_offset = partition.read_to_high_watermark(
+                request.offset,
+                min(max_bytes, request.max_bytes),
+                min_one_batch=min_one_batch,
+                only_stable=reader.isolation is not Isolation.READ_UNCOMMITTED,
             )
+            aborted = partition.log.aborted_transactions(request.offset, next_offset)
+            if aborted and reader.isolation is Isolation.READ_COMMITTED:
+                batches, aborted = AbortedBatches(aborted).removed_from(batches, FILTERED_BATCHES_MAX), []
+                next_offset = end_offset(batches)
         except OttlaError as error:
             return Fetched(request.topic, request.partition, error)
         return Fetched(
@@ -115,9 +140,10 @@ class FetchService:
             None,
             partition.high_watermark,
             partition.log.log_start_offset,
-            read.batches,
-            read.next_offset,
+            batches,
+            next_offset,
             last_stable_offset=partition.last_stable_offset,
+            aborted=aborted,
         )
 
     async def fetch(

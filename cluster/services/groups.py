@@ -44,9 +44,11 @@ from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.group_audit import GroupAudit
+from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
@@ -66,6 +68,15 @@ COMMIT_TIMEOUT_S = 5.0
 A_PART = 500
 """Number of offsets that are stored or deleted at once, and of members that leave at once: a few milliseconds."""
 NO_OFFSET = CommittedOffset(-1, -1, "", -1)
+UNSTABLE_OFFSET = CommittedOffset(-1, -1, "", -2)
+"""Stands for an offset that an open transaction may still change: the client must ask again."""
+
+
+class TransactionalCommit(NamedTuple):
+    """The transaction to which an offset commit belongs, and its producer."""
+
+    transaction: ProducerTransaction
+    producer: ProducerIdAndEpoch
 
 
 class _MemberRights(NamedTuple):
@@ -180,8 +191,12 @@ class GroupService:
             raise InvalidGroupIdError("a group needs a name")
         return self._coordinators.shard(group_id)
 
-    async def commit(self, caller: Caller, request: OffsetCommitRequest) -> OffsetCommitResponse:
-        """Return when the offsets are committed. Unknown partitions are refused one by one."""
+    async def commit(
+        self, caller: Caller, request: OffsetCommitRequest, transactional: TransactionalCommit | None = None
+    ) -> OffsetCommitResponse:
+        """Return when the offsets are stored. Unknown partitions are refused one by one."""
+        if transactional is not None:
+            self._authorize(caller, "TxnOffsetCommit", request.group_id)
         wanted: dict[OffsetPartition, CommittedOffset] = {}
         codes: dict[OffsetPartition, ErrorCode] = {}
         yield_budget = YieldBudget()
@@ -190,6 +205,8 @@ class GroupService:
                 await yield_budget.pause()
                 where = OffsetPartition(topic.name, each.partition_index)
                 try:
+                    if transactional is not None:
+                        self._authorizer.authorize(caller, "TxnOffsetCommit", TOPIC, topic.name)
                     wanted[where] = self._position(where, each, request.retention_time_ms)
                 except OttlaError as error:
                     codes[where] = error.code
@@ -199,7 +216,7 @@ class GroupService:
             await yield_budget.pause()
             part = {where: wanted[where] for where in places[first : first + A_PART]}
             try:
-                await self._store_offsets(caller, request, part)
+                await self._store_offsets(caller, request, part, transactional)
             except OttlaError as error:
                 codes = dict.fromkeys(places[first:], error.code) | codes
                 break
@@ -237,9 +254,21 @@ class GroupService:
         return CommittedOffset(wanted.committed_offset, wanted.committed_leader_epoch, metadata, now, expires)
 
     async def _store_offsets(
-        self, caller: Caller, request: OffsetCommitRequest, wanted: dict[OffsetPartition, CommittedOffset]
+        self,
+        caller: Caller,
+        request: OffsetCommitRequest,
+        wanted: dict[OffsetPartition, CommittedOffset],
+        transactional: TransactionalCommit | None,
     ) -> None:
         self._authorize(caller, "OffsetCommit", request.group_id)
+        producer = None
+        if transactional is not None and wanted:
+            transaction, producer = transactional
+            partition = self._shard(caller, "TxnOffsetCommit", request.group_id).partition
+            if transaction.needs_verification(partition, producer):
+                await transaction.verify((partition,), producer)
+            # There is no `await` from this check to the append.
+            transaction.check(self._coordinators.shard(request.group_id).partition, producer)
         shard = self._coordinators.shard(request.group_id)
         audited: AbstractContextManager[None] = nullcontext()
         if self.audit.on_audit_event and request.generation_id_or_member_epoch < 0:
@@ -248,7 +277,7 @@ class GroupService:
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 with audited:
-                    await shard.call(Commit(request, wanted))
+                    await shard.call(Commit(request, wanted, producer))
         except TimeoutError:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
@@ -266,15 +295,19 @@ class GroupService:
         *,
         member_id: str | None = None,
         member_epoch: int = -1,
+        require_stable: bool = False,
     ) -> dict[OffsetPartition, CommittedOffset]:
         """Return the group's committed offsets: all, or those of `partitions` with NO_OFFSET where there is none.
 
-        member_id, member_epoch: the calling member, if known. Raises UnknownMemberIdError, StaleMemberEpochError.
+        member_id, member_epoch: the calling member, if known. require_stable: return UNSTABLE_OFFSET where it applies
+        (KIP-447). Raises UnknownMemberIdError, StaleMemberEpochError.
         """
         self._authorize(caller, "OffsetFetch", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         coordinator.groups.check_fetch(group_id, member_id, member_epoch)
         known = coordinator.offsets.of(group_id)
+        if require_stable and (unstable := coordinator.offsets.unstable(group_id)):
+            known = {**known, **dict.fromkeys(unstable, UNSTABLE_OFFSET)}
         if partitions is None:
             return dict(known)
         return {each: known.get(each, NO_OFFSET) for each in partitions}

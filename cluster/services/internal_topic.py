@@ -9,6 +9,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.node_log import get_logger
 
 log = get_logger("topics")
@@ -18,7 +19,7 @@ NO_CONFIGS: Mapping[str, str] = MappingProxyType({})
 
 
 class InternalTopic:
-    """Creates one compacted topic with the settings of `__consumer_offsets`.
+    """Creates one compacted topic with the settings of `__consumer_offsets`; `__transaction_state` has its own.
 
     partitions: None for the same number as that topic.
     """
@@ -50,18 +51,26 @@ class InternalTopic:
 
     async def _create(self) -> None:
         found = self._admin.own_settings_layers()
-        factor = broker_value(found, "offsets.topic.replication.factor")
+        prefix, configs = "offsets.topic", dict(self._configs)
+        if self.name == TRANSACTIONS_TOPIC:
+            prefix = "transaction.state.log"
+            configs["min.insync.replicas"] = str(broker_value(found, f"{prefix}.min.isr"))
+            # Whatever the defaults for topics are: a lost decision could commit one part of a transaction only.
+            configs |= {"unclean.leader.election.enable": "false", "flush.policy": "sync"}
+            # Each atomic publish leaves a tombstone, which every new coordinator reads.
+            configs["delete.retention.ms"] = "600000"
+        factor = broker_value(found, f"{prefix}.replication.factor")
         # Brokers that have never registered must not block the creation: then the registered ones suffice.
         for brokers in (self._admin.expected_brokers(), len(self._admin.image.brokers)):
             wanted = NewTopic(
                 name=self.name,
-                partitions=self._partitions or broker_value(found, "offsets.topic.num.partitions"),
+                partitions=self._partitions or broker_value(found, f"{prefix}.num.partitions"),
                 replication_factor=max(1, min(factor, brokers)),
                 configs={
                     "cleanup.policy": "compact",
                     "compression.type": "producer",
-                    "segment.bytes": str(broker_value(found, "offsets.topic.segment.bytes")),
-                    **self._configs,
+                    "segment.bytes": str(broker_value(found, f"{prefix}.segment.bytes")),
+                    **configs,
                 },
             )
             try:

@@ -4,14 +4,14 @@ from types import MappingProxyType
 
 from ottla.cluster.errors import InternalTopicError
 from ottla.cluster.security.caller import THIS_BROKER, Caller
-from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 INTERNAL_TOPICS = MappingProxyType(
     {
         OFFSETS_TOPIC: "holds the state of consumer groups: commit offsets instead",
         DELAYS_TOPIC: "holds delayed records: publish to their own topic",
         AUDIT_TOPIC: "holds the audit log, which only nodes write",
-        "__transaction_state": "is reserved for the state of transactions",
+        TRANSACTIONS_TOPIC: "holds the state of transactions, which only coordinators write",
         "__share_group_state": "is reserved for the state of share groups",
     }
 )

@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -35,7 +36,13 @@ class OffsetService:
         self._find = partitions.find
 
     async def find(
-        self, caller: Caller, topic: str, index: int, spec: OffsetQuery | None, timestamp_ms: int
+        self,
+        caller: Caller,
+        topic: str,
+        index: int,
+        spec: OffsetQuery | None,
+        timestamp_ms: int,
+        isolation: Isolation = Isolation.READ_UNCOMMITTED,
     ) -> OffsetFound:
         """Return an offset from the committed records. spec None: unknown to this release. Errors are returned, not
         raised.
@@ -54,6 +61,8 @@ class OffsetService:
                     f"node {state.node_id} has just begun to lead {partition.name} and does not know yet how much "
                     f"of it is committed: try again"
                 )
+            if isolation is not Isolation.READ_UNCOMMITTED:
+                committed = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
                 return OffsetFound(None, committed, -1, epoch)
             if spec is OffsetQuery.MAX_TIMESTAMP:

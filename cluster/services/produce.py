@@ -23,13 +23,17 @@ from ottla.cluster.replication.partition import Appended, Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, sequence_range
 from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
+from ottla.records.batch import parse_header
 from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.group_commit import SyncRound
+from ottla.storage.log_append import TransactionalAppend
 from ottla.storage.producers.errors import OutOfOrderSequenceError
 from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
@@ -104,26 +108,39 @@ class ProduceService:
         self._now_wall_ms = clock.wall_ms
 
     def append_records(
-        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int, connection_id: int = NO_CONNECTION
+        self,
+        caller: Caller,
+        requests: Sequence[PartitionBatches],
+        acks: int,
+        connection_id: int = NO_CONNECTION,
+        transaction: ProducerTransaction | None = None,
     ) -> list[Produced]:
         """Append each partition's batches. Errors are returned in the results, not raised.
 
         connection_id: from `new_connection_id`, if the client may send requests before earlier ones are answered.
         """
-        return [self._append_to_partition(caller, request, acks, connection_id) for request in requests]
+        return [self._append_to_partition(caller, request, acks, connection_id, transaction) for request in requests]
 
-    def needs_steps(self, caller: Caller, requests: Sequence[PartitionBatches]) -> bool:
+    def needs_steps(
+        self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction | None = None
+    ) -> bool:
         """Whether the request needs `append_records_in_steps`: for many partitions, for batches that take long to
-        validate, or for a new partition whose log does not exist yet.
+        validate, for a new partition whose log does not exist yet, or to verify a transaction.
         """
         return len(requests) > MAX_PARTITIONS_PER_STEP or any(
             self._find_pending(caller, "Produce", each.topic, each.partition) is not None
             or (may_take_long(each.batches) and self._slow_validation(caller, each) is not None)
+            or (transaction is not None and self._unverified(caller, each) is not None)
             for each in requests
         )
 
     async def append_records_in_steps(
-        self, caller: Caller, requests: Sequence[PartitionBatches], acks: int, connection_id: int = NO_CONNECTION
+        self,
+        caller: Caller,
+        requests: Sequence[PartitionBatches],
+        acks: int,
+        connection_id: int = NO_CONNECTION,
+        transaction: ProducerTransaction | None = None,
     ) -> list[Produced]:
         """Append like `append_records`, but validate in a thread and yield to the event loop. The client's next request
         must not begin before this returns.
@@ -131,6 +148,8 @@ class ProduceService:
         results: list[Produced] = []
         yield_budget = YieldBudget()
         deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
+        if transaction is not None:
+            await self._verify(caller, requests, transaction, deadline_s)
         for each in requests:
             await self._wait_for_pending_log(caller, each, deadline_s)
             validate = self._slow_validation(caller, each) if may_take_long(each.batches) else None
@@ -139,9 +158,35 @@ class ProduceService:
             except OttlaError as error:
                 results.append(self._refused(Produced(each.topic, each.partition), error))
             else:
-                results.append(self._append_to_partition(caller, each, acks, connection_id, found))
+                results.append(self._append_to_partition(caller, each, acks, connection_id, transaction, found))
             await yield_budget.pause()
         return results
+
+    async def _verify(
+        self, caller: Caller, requests: Sequence[PartitionBatches], transaction: ProducerTransaction, deadline_s: float
+    ) -> None:
+        """Verify all partitions with one call. A transaction has one producer, so the batches of others are refused."""
+        by_producer: dict[ProducerIdAndEpoch, list[Partition]] = {}
+        yield_budget = YieldBudget()
+        for request in requests:
+            await self._wait_for_pending_log(caller, request, deadline_s)
+            if (unverified := self._unverified(caller, request)) is not None:
+                by_producer.setdefault(unverified[0], []).append(unverified[1])
+            await yield_budget.pause()
+        if by_producer:
+            producer = next(iter(by_producer))
+            await transaction.verify(by_producer[producer], producer)
+
+    def _unverified(self, caller: Caller, request: PartitionBatches) -> tuple[ProducerIdAndEpoch, Partition] | None:
+        """Return where these batches would begin a transaction. None if they do not; the append finds all errors."""
+        try:
+            partition, header = self.partition(caller, request), parse_header(request.batches)
+            partition.leader()
+        except OttlaError:
+            return None
+        producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
+        is_needed = header.is_transactional and ProducerTransaction.needs_verification(partition, producer)
+        return (producer, partition) if is_needed else None
 
     async def _wait_for_pending_log(self, caller: Caller, request: PartitionBatches, deadline_s: float) -> None:
         """Wait for the log of a new partition, instead of refusing the first batch and accepting the next one. That
@@ -171,6 +216,7 @@ class ProduceService:
         request: PartitionBatches,
         acks: int,
         connection_id: int,
+        transaction: ProducerTransaction | None,
         validated: ValidatedBatches | None = None,
     ) -> Produced:
         produced = Produced(request.topic, request.partition)
@@ -191,8 +237,9 @@ class ProduceService:
                 # If the cause of that failure lasts, its error tells the client more.
                 partition.require_writable(acks_all=acks == ACKS_ALL)
                 raise _earlier_batch_failed(partition)
+            batches = request.batches if validated is None else validated
             appended: Appended = partition.append_as_leader(
-                request.batches if validated is None else validated,
+                batches if transaction is None else _in_transaction(transaction, partition, request, batches),
                 acks_all=acks == ACKS_ALL,
                 now_wall_ms=self._now_wall_ms(),
                 now_ms=self._now_ms(),
@@ -248,6 +295,25 @@ class ProduceService:
         for each in results:
             if each.done is not None:
                 _settle(each, timeout_s, traffic)
+
+
+def _in_transaction(
+    transaction: ProducerTransaction,
+    partition: Partition,
+    request: PartitionBatches,
+    batches: Buffer | ValidatedBatches,
+) -> TransactionalAppend:
+    """Return the batches for the log. Raises the errors of `ProducerTransaction.check`."""
+    partition.leader()
+    header = parse_header(request.batches)
+    producer = ProducerIdAndEpoch(header.producer_id, header.producer_epoch)
+    if header.is_transactional:
+        transaction.check(partition, producer)
+    if transaction.adds_partitions and header.base_sequence > 0 and partition.log.producer(header.producer_id) is None:
+        raise OutOfOrderSequenceError(
+            f"producer {header.producer_id} begins a transaction at sequence {header.base_sequence}, not at 0"
+        )
+    return TransactionalAppend(batches, producer)
 
 
 def _earlier_batch_failed(partition: Partition) -> EarlierBatchFailedError:

@@ -7,10 +7,11 @@ of the same meaning (TOPIC_SYNONYMS). docs/CONFIGURATION.md is generated from th
 import types
 from typing import Annotated, Literal
 
-from msgspec import Meta, Struct
+from msgspec import Meta
 
 from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS, KafkaTopicConfig
+from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS, TransactionConfig
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -197,7 +198,7 @@ class TopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dotted):
         return "compact" in self.cleanup_policy
 
 
-class BrokerConfig(Struct, frozen=True, kw_only=True, rename=dotted):
+class BrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
 
     auto_create_topics_enable: Annotated[
@@ -443,6 +444,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "offsets.topic.segment.bytes",
         "leader.imbalance.check.interval.seconds",
         "num.partitions",
+        *TRANSACTION_KEYS,
     ]
 )
 

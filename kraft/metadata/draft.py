@@ -124,10 +124,7 @@ class Draft:
     def require_level(self, level: int, what: str) -> None:
         """Check that the cluster's level allows certain records. Raises UnsupportedMetadataLevelError."""
         if self.delta.metadata_level < level:
-            raise UnsupportedMetadataLevelError(
-                f"{what} need the metadata level {level}, the cluster is at {self.delta.metadata_level}: upgrade all "
-                f"nodes, then run `ottla cluster raise-level {level}`"
-            )
+            raise UnsupportedMetadataLevelError.of_feature(what, level, self.delta.metadata_level)
 
     def known_broker(self, node_id: int) -> BrokerRegistration:
         """Return the registration of a node id. Raises BrokerNotRegisteredError."""

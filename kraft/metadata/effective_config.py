@@ -25,7 +25,7 @@ from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
 from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
-from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 NOTHING: Mapping[str, str] = {}
@@ -39,6 +39,7 @@ _UNCHANGED_BATCHES = {
 }
 REQUIRED_SETTINGS: Mapping[str, Mapping[str, str]] = {
     OFFSETS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
+    TRANSACTIONS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: _DEFAULT_SIZE},
     DELAYS_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "compact", SIZE_KEY: str(MAX_MESSAGE_BYTES)},
     AUDIT_TOPIC: {**_UNCHANGED_BATCHES, "cleanup.policy": "delete", SIZE_KEY: _DEFAULT_SIZE},
 }

@@ -31,7 +31,8 @@ IGNORED = MappingProxyType(
             group.coordinator.append.linger.ms socket.listen.backlog.size socket.receive.buffer.bytes
             socket.send.buffer.bytes queued.max.requests *.purgatory.purge.interval.requests fetch.max.bytes
             max.incremental.fetch.session.cache.slots max.request.partition.size.limit offsets.load.buffer.size
-            log.cleaner.dedupe.buffer.size log.cleaner.io.* telemetry.max.bytes""",
+            log.cleaner.dedupe.buffer.size log.cleaner.io.* telemetry.max.bytes
+            transaction.state.log.load.buffer.size""",
         "Kafka's protocol between nodes": """
             replica.fetch.* replica.socket.* request.timeout.ms socket.connection.setup.* controller.socket.timeout.ms
             controller.quorum.append.linger.ms controller.quorum.auto.join.enable controller.quorum.fetch.*
@@ -49,12 +50,13 @@ IGNORED = MappingProxyType(
             metadata.max.* internal.metadata.* offsets.commit.timeout.ms offsets.retention.check.interval.ms
             producer.id.expiration.check.interval.ms unclean.leader.election.interval.ms
             leader.imbalance.per.broker.percentage group.consumer.*assignment.interval.ms
-            group.consumer.regex.refresh.interval.ms sasl.oauthbearer.jwks.endpoint.retry.backoff.ms""",
+            group.consumer.regex.refresh.interval.ms sasl.oauthbearer.jwks.endpoint.retry.backoff.ms
+            transaction.*.cleanup.interval.ms add.partitions.to.txn.*""",
         "The sampling of Kafka's metrics and quotas": """
             metrics.num.samples metrics.recording.level metrics.sample.window.ms kafka.metrics.polling.interval.secs
             auto.include.jmx.reporter controller.performance.* *quota.window.num *quota.window.size.seconds""",
         "Details of features that Ottla does not have; clients that use such a feature get an error": """
-            transaction.* transactional.id.expiration.ms add.partitions.to.txn.* group.share.* share.coordinator.*
+            group.share.* share.coordinator.*
             group.streams.* remote.fetch.* remote.list.* remote.log.index.* remote.log.manager.* remote.log.metadata.*
             remote.log.reader.* remote.log.storage.manager.* log.local.retention.bytes log.local.retention.ms
             follower.fetch.last.tiered.offset.enable delegation.token.expiry.* delegation.token.max.lifetime.ms
@@ -130,6 +132,8 @@ REFUSED = (
     RefusedKeys("log.cleaner.enable", "compaction is always on: change the `cleanup.policy` of topics", ("true",)),
     RefusedKeys("controlled.shutdown.enable", "set `controlled.shutdown.timeout.ms` to 0 instead", ("true",)),
     RefusedKeys("remote.log.storage.system.enable", "Ottla has no tiered storage", ("false",)),
+    RefusedKeys("transaction.partition.verification.enable", "partitions always verify transactions", ("true",)),
+    RefusedKeys("transaction.two.phase.commit.enable", "two-phase commit (KIP-939) is not supported", ("false",)),
     RefusedKeys("metadata.log.dir cordoned.log.dirs", "a node keeps all its data in `log.dir`"),
     RefusedKeys("max.connections.per.ip.overrides", "`max.connections.per.ip` applies to all addresses"),
     RefusedKeys("offsets.commit.required.acks", "a commit always waits for all in-sync replicas", ("-1",)),

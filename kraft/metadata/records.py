@@ -22,7 +22,9 @@ from ottla.secret import HIDDEN
 MIN_METADATA_LEVEL = 1
 SECURITY_LEVEL = 2
 """The first level with ACLs and SCRAM credentials."""
-LATEST_METADATA_LEVEL = 2
+TRANSACTIONS_LEVEL = 3
+"""The first level with transactions."""
+LATEST_METADATA_LEVEL = 3
 
 NO_LEADER = -1
 NIL_ID = UUID(int=0)

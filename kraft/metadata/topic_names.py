@@ -16,7 +16,9 @@ DELAYS_TOPIC = "__delayed_records"
 """The topic that stores delayed records until they are due."""
 AUDIT_TOPIC = "__audit_log"
 """The topic that stores the audit log if `audit.log.destination` is `topic`."""
-RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, "__transaction_state", "__share_group_state"})
+TRANSACTIONS_TOPIC = "__transaction_state"
+"""The topic that stores the state of transactional ids."""
+RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"})
 """The topics that nodes create when they first need them."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
@@ -40,8 +42,11 @@ def check_new_name(name: str) -> None:
 
 def check_deletable(name: str) -> None:
     """Check that a topic may be deleted. Raises InvalidRequestError for OFFSETS_TOPIC, because every group would start
-    over and skip or repeat records; for DELAYS_TOPIC, because acknowledged records would be lost; and for AUDIT_TOPIC.
+    over and skip or repeat records; for DELAYS_TOPIC, because acknowledged records would be lost; for
+    TRANSACTIONS_TOPIC, because open transactions would never end; and for AUDIT_TOPIC.
     """
+    if name == TRANSACTIONS_TOPIC:
+        raise InvalidRequestError(f"topic {name!r} stores all transactions and cannot be deleted: unused ids expire")
     if name == AUDIT_TOPIC:
         raise InvalidRequestError(f"topic {name!r} stores the audit log and cannot be deleted: shorten its retention")
     if name == OFFSETS_TOPIC:
@@ -57,8 +62,12 @@ def check_deletable(name: str) -> None:
 def check_extendable(name: str) -> None:
     """Check that partitions may be added. Raises InvalidPartitionsError for OFFSETS_TOPIC, because the number of
     partitions determines the partition of a group; and for DELAYS_TOPIC, because it determines the partition of a
-    repeated request.
+    repeated request; likewise for TRANSACTIONS_TOPIC.
     """
+    if name == TRANSACTIONS_TOPIC:
+        raise InvalidPartitionsError(
+            f"topic {name!r} has a fixed number of partitions: with another number, no producer would find its state"
+        )
     if name == OFFSETS_TOPIC:
         raise InvalidPartitionsError(
             f"topic {name!r} has a fixed number of partitions: with another number, no group would find its offsets"

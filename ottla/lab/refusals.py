@@ -25,7 +25,7 @@ OF_SESSIONS = (
     ErrorCode.INVALID_FETCH_SESSION_EPOCH,
     ErrorCode.FETCH_SESSION_TOPIC_ID_ERROR,
 )
-NUMBERS = ("index", "partition", "partition_index", "resource_type")
+NUMBERS = ("index", "partition", "partition_index", "producer_id", "resource_type")
 """Numeric fields that identify a part, as names and topic ids do."""
 ASKED_AS = {"partition_index": "partition", "user": "name"}
 """Fields of responses that have another name in requests."""
@@ -81,9 +81,9 @@ def _refused(kind: type[M], asked: object, version: int, code: ErrorCode, *, by_
             values[field.name] = ""
     if not isinstance(asked, Request):
         values.update(_identifying_fields(fields, asked))
-    if not by_part and any(each.name == "error_code" for each in fields):
-        values["error_code"] = code
-        return kind(**values)
+    codes = {field.name: code for field in fields if field.name.endswith("error_code")}
+    if codes and not by_part:
+        return kind(**values, **codes)
     for field in fields:
         if field.array and field.item is not None:
             assert isinstance(asked, KafkaMessage)

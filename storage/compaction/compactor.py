@@ -15,10 +15,12 @@ from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
 from ottla.errors import OttlaError
+from ottla.records.transactions import AbortedBatches
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.compaction.rewriting import Rules
 from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
+from ottla.storage.log_lookup import aborted_transactions
 from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
@@ -53,15 +55,15 @@ class Compactor:
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
-    async def compact_log(self, *, high_watermark: int, now_ms: int) -> CompactionResult:
-        """Compact the log if it is worthwhile. now_ms: wall clock. Raises LogDamagedError, DiskFullError,
-        LogOfflineError.
+    async def compact_log(self, end_offset: int, now_ms: int, *, removes_markers: bool) -> CompactionResult:
+        """Compact the log below `end_offset` if it is worthwhile. now_ms: wall clock. Raises LogDamagedError,
+        DiskFullError, LogOfflineError.
         """
         async with self._turn:
-            segments = _candidates(self.log, high_watermark, now_ms)
+            segments = _candidates(self.log, end_offset, now_ms)
             if not segments or self.is_over:
                 return NOTHING
-            run = _Run(self, segments, now_ms)
+            run = _Run(self, segments, now_ms, removes_markers=removes_markers)
             if not self.maintenance.has_noted(segments[-1]):
                 # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
                 await self.maintenance.checkpoint()
@@ -90,13 +92,13 @@ class Compactor:
         return self._stopped or self.log.offline is not None
 
 
-def _candidates(log: LogState, high_watermark: int, now_ms: int) -> list[Segment]:
+def _candidates(log: LogState, end_offset: int, now_ms: int) -> list[Segment]:
     closed = log.segments[:-1]
     count = worth_compacting(
         [_facts(segment) for segment in closed],
         log.config,
         first_dirty_offset=log.first_dirty_offset,
-        high_watermark=min(high_watermark, log.flush_state.synced_offset),
+        high_watermark=min(end_offset, log.flush_state.synced_offset),
         now_ms=now_ms,
     )
     found = [s for s in closed[:count] if s.end_offset > log.log_start_offset]
@@ -115,12 +117,17 @@ class _Interrupted(Exception):  # noqa: N818 - no error
 class _Run:
     """One run over some of a log's segments."""
 
-    def __init__(self, compactor: Compactor, segments: Sequence[Segment], now_ms: int) -> None:
+    def __init__(
+        self, compactor: Compactor, segments: Sequence[Segment], now_ms: int, *, removes_markers: bool
+    ) -> None:
         self._compactor = compactor
         self._log = compactor.log
         self._left = segments
         self._found = frozenset(segments)
         self._now_ms = now_ms
+        self._removes_markers = removes_markers
+        self._begun_before: dict[int, frozenset[int]] = {}
+        """`SegmentSource.begun_before` by base offset, as of the start of the run."""
         self._cuts = self._log.cuts
         self._done = self._before = self._after = 0
 
@@ -129,6 +136,7 @@ class _Run:
         log, unreadable = self._log, dict[int, str]()
         try:
             begin = self._left[0].base_offset
+            await self._find_begun_transactions()
             latest = await self._latest_offsets(unreadable)
             await self._rewrite_groups(latest)
             log.compacted_to(latest.end_offset)
@@ -144,6 +152,17 @@ class _Run:
                 raise
         return CompactionResult(self._done, self._before, self._after, unreadable)
 
+    async def _find_begun_transactions(self) -> None:
+        begun = frozenset[int]()
+        for segment in self._log.segments[: self._log.segment_index(self._left[-1].base_offset) + 1]:
+            self._begun_before[segment.base_offset] = begun
+            if segment.has_transactions:
+                await asyncio.sleep(0)
+                if segment not in self._log.segments or not self._is_valid():
+                    raise _Interrupted
+                index = segment.transactions()
+                begun = begun.difference(index.first_markers).union(index.open_transactions)
+
     async def _rewrite_groups(self, latest: LatestOffsets, *, only_merge: bool = False) -> None:
         """Merge adjacent segments that fit into one. only_merge: skip segments that have no neighbour to merge with."""
         log = self._log
@@ -154,7 +173,8 @@ class _Run:
             if count > 1 or not only_merge:
                 last_offset = group[-1].end_offset - 1
                 retention_ms = log.config.delete_retention_ms
-                await self._rewrite(group, Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers))
+                rules = Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes_markers)
+                await self._rewrite(group, rules)
             self._left = self._left[count:]
 
     def _is_valid(self) -> bool:
@@ -183,9 +203,10 @@ class _Run:
     def _opened(self, segment: Segment) -> Iterator[SegmentSource]:
         if not self._is_valid():
             raise _Interrupted
+        aborted = AbortedBatches(aborted_transactions(self._log, segment.base_offset, segment.end_offset))
         file = self._log.files.open_again(segment)
         try:
-            yield SegmentSource(segment.path, file, segment.size)
+            yield SegmentSource(segment.path, file, segment.size, aborted, self._begun_before[segment.base_offset])
         finally:
             file.close()
 

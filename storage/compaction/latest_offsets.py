@@ -64,7 +64,7 @@ class LatestOffsets:
         return True
 
     def skip(self, header: BatchHeader) -> None:
-        """Skip an unreadable batch: it supersedes nothing."""
+        """Skip an unreadable or aborted batch: it supersedes nothing."""
         self.end_offset = header.next_offset
 
     def _put(self, found: "array[int]") -> Steps[None]:

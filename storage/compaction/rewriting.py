@@ -3,14 +3,15 @@ see them. Pure.
 
 Offsets never change: a batch keeps its base offset, its last offset delta and its producer's sequence numbers, even if
 records in between were removed. Tombstones are removed `delete_retention_ms` after the first compaction that read them.
-That compaction writes the time of their removal into the batch as its delete horizon (KIP-534).
+That compaction writes the time of their removal into the batch as its delete horizon (KIP-534). A transaction marker
+is treated like a tombstone once no record of its transaction is left.
 """
 
-from collections.abc import Mapping
+from collections.abc import Container
 from typing import NamedTuple
 
-from ottla.records.batch import COMPRESSION_MASK, DELETE_HORIZON_BIT, HEADER_BYTES, NO_TIMESTAMP, BatchHeader, seal
-from ottla.records.compression import Compression, codec, compress, decompress
+from ottla.records.batch import DELETE_HORIZON_BIT, HEADER_BYTES, NO_TIMESTAMP, BatchHeader, empty_batch, seal
+from ottla.records.compression import codec, compress, decompress
 from ottla.records.record import keyed_records, read_varint, varint
 from ottla.storage.compaction.latest_offsets import RECORDS_PER_STEP, LatestOffsets
 from ottla.storage.work_steps import Steps
@@ -19,7 +20,7 @@ from ottla.storage.work_steps import Steps
 class Rules(NamedTuple):
     """The rules for one rewritten segment, which ends with `last_offset`.
 
-    last_of_producers: the last offset of each idempotent producer. These batches and the segment's last one are kept,
+    last_of_producers: from `ProducerStates.last_offsets`. These batches and the segment's last one are kept,
     if only as empty batches: a producer's retry must be recognised, and a segment must end where the next one begins.
     """
 
@@ -27,12 +28,27 @@ class Rules(NamedTuple):
     now_ms: int
     delete_retention_ms: int
     last_offset: int
-    last_of_producers: Mapping[int, int]
+    last_of_producers: Container[int]
+    removes_markers: bool
 
     def must_keep(self, header: BatchHeader) -> bool:
         """Return whether the batch is kept even if all its records are removed."""
-        last_of_producer = self.last_of_producers.get(header.producer_id)
-        return header.last_offset in (self.last_offset, last_of_producer)
+        return header.last_offset == self.last_offset or header.last_offset in self.last_of_producers
+
+    def without_records(self, header: BatchHeader, batch: bytes) -> bytes | None:
+        """Return what remains of a batch whose records are all removed."""
+        if not self.must_keep(header):
+            return None
+        return empty_batch(header) if header.records_count else batch
+
+
+def expire_marker(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
+    """Return what remains of a marker without records. It is never emptied, because some clients cannot read that."""
+    if not rules.removes_markers or rules.must_keep(header):
+        return batch
+    if header.has_delete_horizon:
+        return None if rules.now_ms >= header.base_timestamp else batch
+    return seal(*(yield from _with_horizon(header, bytearray(batch[HEADER_BYTES:]), rules)))
 
 
 def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
@@ -59,22 +75,19 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
         if not number % RECORDS_PER_STEP:
             yield
     if not count:
-        if not rules.must_keep(header):
-            return None
-        return batch if not header.records_count else _empty_batch(header)
+        return rules.without_records(header, batch)
     if horizon is None and tombstones:
-        horizon = rules.now_ms + rules.delete_retention_ms
-        kept = yield from _counted_from(kept, header.base_timestamp - horizon)
-        header = header._replace(base_timestamp=horizon, attributes=header.attributes | DELETE_HORIZON_BIT)
+        header, kept = yield from _with_horizon(header, kept, rules)
     elif count == header.records_count:
         return batch
     header = header._replace(max_timestamp=newest, records_count=count)
     return seal(header, compress(codec(header.compression), kept))
 
 
-def _empty_batch(header: BatchHeader) -> bytes:
-    attributes = header.attributes & ~(COMPRESSION_MASK | DELETE_HORIZON_BIT) | Compression.NONE
-    return seal(header._replace(attributes=attributes, records_count=0), b"")
+def _with_horizon(header: BatchHeader, records: bytearray, rules: Rules) -> Steps[tuple[BatchHeader, bytearray]]:
+    horizon = rules.now_ms + rules.delete_retention_ms
+    records = yield from _counted_from(records, header.base_timestamp - horizon)
+    return header._replace(base_timestamp=horizon, attributes=header.attributes | DELETE_HORIZON_BIT), records
 
 
 def _counted_from(records: bytearray, difference_ms: int) -> Steps[bytearray]:

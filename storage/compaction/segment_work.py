@@ -7,9 +7,10 @@ from typing import NamedTuple
 
 from ottla.records.batch import BatchHeader, parse_header
 from ottla.records.record import UNREADABLE
+from ottla.records.transactions import AbortedBatches
 from ottla.storage.batch_scan import DamageError, scan_batches
 from ottla.storage.compaction.latest_offsets import LatestOffsets
-from ottla.storage.compaction.rewriting import Rules, rewrite
+from ottla.storage.compaction.rewriting import Rules, expire_marker, rewrite
 from ottla.storage.disk import DiskFile
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.segment import Segment
@@ -19,18 +20,40 @@ PART_BYTES = 1 << 20
 """The data is written to the device after this many bytes, so that no acknowledgement waits for a whole segment."""
 
 
+class SourceBatch(NamedTuple):
+    """A batch of a segment. is_obsolete: it is aborted, or it is the marker of a transaction without records."""
+
+    position: int
+    header: BatchHeader
+    data: bytes
+    is_obsolete: bool
+
+
 class SegmentSource(NamedTuple):
-    """The first `size` bytes of a closed segment, read through a separate file handle."""
+    """The first `size` bytes of a closed segment, read through a separate file handle.
+
+    begun_before: the producers that have records of an unfinished transaction in earlier segments.
+    """
 
     path: str
     file: DiskFile
     size: int
+    aborted: AbortedBatches
+    begun_before: frozenset[int]
 
-    def batches(self) -> Iterator[tuple[int, BatchHeader, bytes]]:
-        """Return (position, header, batch) with checked CRCs. Raises LogDamagedError, OSError."""
+    def batches(self) -> Iterator[SourceBatch]:
+        """Yield the batches, with checked CRCs. Raises LogDamagedError, OSError."""
+        begun = set(self.begun_before)
         try:
             for position, header in scan_batches(self.file, 0, self.size, verify=True):
-                yield position, header, bytes(self.file.read(position, header.size))
+                is_obsolete = False
+                if header.is_marker:
+                    is_obsolete = header.producer_id not in begun
+                    begun.discard(header.producer_id)
+                elif header.is_transactional and header.records_count:
+                    is_obsolete = header in self.aborted
+                    begun.add(header.producer_id)
+                yield SourceBatch(position, header, bytes(self.file.read(position, header.size)), is_obsolete)
         except DamageError as error:
             raise LogDamagedError(f"{self.path} is damaged: {error}; it is not compacted") from error
 
@@ -41,11 +64,13 @@ def note_keys(source: SegmentSource, latest: LatestOffsets, unreadable: dict[int
 
     Raises LogDamagedError, OSError.
     """
-    for _, header, batch in source.batches():
+    for _, header, batch, is_obsolete in source.batches():
         if header.next_offset <= latest.end_offset:
             continue
         try:
-            if not (yield from latest.note(header, batch)):
+            if is_obsolete:
+                latest.skip(header)
+            elif not (yield from latest.note(header, batch)):
                 return False
         except UNREADABLE as error:
             unreadable[header.base_offset] = str(error)
@@ -56,9 +81,9 @@ def note_keys(source: SegmentSource, latest: LatestOffsets, unreadable: dict[int
 
 def unchanged_bytes(source: SegmentSource, rules: Rules) -> Steps[int]:
     """Return how many bytes at the beginning of a segment stay unchanged. Raises LogDamagedError, OSError."""
-    for position, header, batch in source.batches():
-        if (yield from _rewritten(header, batch, rules)) is not batch:
-            return position
+    for batch in source.batches():
+        if (yield from _rewritten(batch, rules)) is not batch.data:
+            return batch.position
         yield
     return source.size
 
@@ -78,21 +103,26 @@ class Copying:
         """
         into = self._into
         enough = into.size + PART_BYTES
-        for position, header, batch in self._batches:
-            stays: bytes | None = batch
-            if position >= self._unchanged:
-                stays = yield from _rewritten(header, batch, self._rules)
+        for batch in self._batches:
+            stays: bytes | None = batch.data
+            if batch.position >= self._unchanged:
+                stays = yield from _rewritten(batch, self._rules)
             if stays is not None:
-                newest = parse_header(stays).max_timestamp
-                into.append(stays, [(0, header.base_offset, header.last_offset, newest)])
+                header = parse_header(stays)
+                into.append(stays, [(0, header.base_offset, header.last_offset, header.max_timestamp)])
             yield
             if into.size >= enough:
                 return False
         return True
 
 
-def _rewritten(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
-    """Apply `rewrite`, but keep an unreadable batch unchanged."""
+def _rewritten(source: SourceBatch, rules: Rules) -> Steps[bytes | None]:
+    """Return what remains of a batch. An unreadable batch stays unchanged."""
+    _, header, batch, is_obsolete = source
+    if is_obsolete and header.is_marker:
+        return (yield from expire_marker(header, batch, rules))
+    if is_obsolete:
+        return rules.without_records(header, batch)
     try:
         return (yield from rewrite(header, batch, rules))
     except UNREADABLE:

@@ -1,4 +1,4 @@
-"""Errors for the batches of idempotent producers."""
+"""Errors for the batches of idempotent and transactional producers."""
 
 from ottla.errors import ErrorCode, OttlaError
 
@@ -24,3 +24,22 @@ class UnfamiliarProducerError(OttlaError):
 
     code = ErrorCode.NOT_ENOUGH_REPLICAS
     retriable = True
+
+
+class InvalidTransactionStateError(OttlaError):
+    """A request does not fit the state of its producer's transaction."""
+
+    code = ErrorCode.INVALID_TXN_STATE
+
+
+class ConcurrentTransactionsError(OttlaError):
+    """A request must wait until an earlier transaction is complete."""
+
+    code = ErrorCode.CONCURRENT_TRANSACTIONS
+    retriable = True
+
+
+class TransactionCoordinatorFencedError(OttlaError):
+    """A newer transaction coordinator has already written a marker for this producer."""
+
+    code = ErrorCode.TRANSACTION_COORDINATOR_FENCED

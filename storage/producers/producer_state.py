@@ -11,9 +11,16 @@ from typing import NamedTuple
 import msgspec
 
 from ottla import formats
-from ottla.records.batch import BatchHeader
+from ottla.records.batch import NO_SEQUENCE, TRANSACTIONAL_BIT, BatchHeader
 from ottla.records.errors import InvalidRecordError
-from ottla.storage.producers.errors import InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError
+from ottla.records.transactions import Marker
+from ottla.storage.producers.errors import (
+    InvalidProducerEpochError,
+    InvalidTransactionStateError,
+    OutOfOrderSequenceError,
+    UnfamiliarProducerError,
+)
+from ottla.storage.producers.open_transactions import OpenTransactions
 from ottla.storage.producers.request_ids import FIRST_ID, KeptRequest, RequestTable, rows_at_end
 
 WINDOW = 5
@@ -22,6 +29,8 @@ REJECTED_PRODUCERS_MAX = 1000
 PRODUCERS_MAX = 100_000
 """The maximum number of producers per partition; beyond it, those silent for longest (by offset) are removed."""
 SEQUENCE_MAX = 2**31 - 1
+TRANSACTIONS_VERSION = 2
+"""The first version of snapshots with transactions. It contains a snapshot of version 1."""
 MANY_ROWS = b"\xdd"
 """The first byte of a msgpack array with a four-byte length."""
 
@@ -35,20 +44,41 @@ class BatchMetadata(NamedTuple):
     last_offset: int
 
 
+class MarkerMetadata(NamedTuple):
+    """One appended transaction marker of a producer."""
+
+    offset: int
+    coordinator_epoch: int
+
+
+NO_MARKER = MarkerMetadata(-1, -1)
+
+
 class ProducerEntry:
     """One producer. `last_append_ms` is when the log received its last batch, not a record timestamp (KAFKA-9144)."""
 
-    __slots__ = ("epoch", "last_append_ms", "marks")
+    __slots__ = ("epoch", "last_append_ms", "last_decision", "last_marker", "marks")
 
-    def __init__(self, epoch: int, marks: list[BatchMetadata], last_append_ms: int) -> None:
+    def __init__(
+        self, epoch: int, marks: list[BatchMetadata], last_append_ms: int, last_marker: MarkerMetadata = NO_MARKER
+    ) -> None:
         self.epoch = epoch
         self.marks = marks
+        """The last batches of this epoch. Empty if a marker has begun the epoch."""
         self.last_append_ms = last_append_ms
+        self.last_marker = last_marker
+        self.last_decision = (-1, -1)
+        """Identifies the last marker that this node has appended as the leader. It is not stored."""
 
     @property
     def last_sequence(self) -> int:
-        """The sequence number of the last record."""
-        return self.marks[-1].last_sequence
+        """The sequence number of the last record of this epoch, or -1."""
+        return self.marks[-1].last_sequence if self.marks else NO_SEQUENCE
+
+    @property
+    def last_offset(self) -> int:
+        """The offset of the last record or marker."""
+        return max(self.marks[-1].last_offset if self.marks else -1, self.last_marker.offset)
 
 
 def advance_sequence(sequence: int, steps: int) -> int:
@@ -63,13 +93,15 @@ def _is_before(sequence: int, other: int) -> bool:
 class ProducerStates:
     """All producers of one partition."""
 
-    __slots__ = ("_entries", "_rejected_producers", "_requests")
+    __slots__ = ("_entries", "_rejected_producers", "_requests", "transactions")
 
     def __init__(self) -> None:
         self._entries: dict[int, ProducerEntry] = {}
         # Unknown producers that were refused once: epoch and sequence.
         self._rejected_producers: dict[int, tuple[int, int]] = {}
         self._requests = RequestTable()
+        self.transactions = OpenTransactions()
+        """The producer of an open transaction always has an entry."""
 
     def __len__(self) -> int:
         return len(self._entries) + len(self._requests)
@@ -78,11 +110,12 @@ class ProducerStates:
         """Iterate over the producers, without requests."""
         return iter(self._entries.items())
 
-    def last_offsets(self) -> dict[int, int]:
-        """Return the last offset of each producer and of each request."""
-        found = {pid: entry.marks[-1].last_offset for pid, entry in self._entries.items()}
-        found.update((request, kept.last_offset) for request, kept in self._requests)
-        return found
+    def last_offsets(self) -> set[int]:
+        """Return the offsets of each producer's last record and last marker, and the last offset of each request."""
+        offsets = {entry.marks[-1].last_offset for entry in self._entries.values() if entry.marks}
+        offsets.update(entry.last_marker.offset for entry in self._entries.values())
+        offsets.update(request.last_offset for _, request in self._requests)
+        return offsets
 
     def get(self, producer_id: int) -> ProducerEntry | None:
         """Return the state of a producer, or None."""
@@ -92,7 +125,8 @@ class ProducerStates:
         """Validate a producer's batch before the leader appends it: returns None for a new batch, the old mark for a
         duplicate.
 
-        Raises InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError, InvalidRecordError.
+        Raises InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError, InvalidRecordError,
+        InvalidTransactionStateError.
         """
         if header.producer_id < 0:
             return None
@@ -108,6 +142,11 @@ class ProducerStates:
             if header.base_sequence:
                 self._check_unknown_producer(header)
             return None
+        if header.producer_id in self.transactions.first_offsets and not header.is_transactional:
+            raise InvalidTransactionStateError(
+                f"producer {header.producer_id} has an open transaction, but the batch is not transactional: end the "
+                "transaction first"
+            )
         if header.producer_epoch != entry.epoch:
             _check_new_epoch(header, entry)
             return None
@@ -135,29 +174,42 @@ class ProducerStates:
             "of it: the batch is accepted when it is sent again"
         )
 
-    def update(self, header: BatchHeader, base_offset: int, now_ms: int) -> None:
-        """Record a batch that is in the log at `base_offset`. This never validates: the log is right."""
-        if header.producer_id < 0 or header.is_control or header.base_sequence < 0:
+    def update(self, header: BatchHeader, base_offset: int, now_ms: int, marker: Marker | None = None) -> None:
+        """Record a batch of the log at `base_offset`, with its marker. This never validates: the log is right."""
+        is_transactional = header.attributes & TRANSACTIONAL_BIT
+        if header.producer_id < 0 or (header.base_sequence < 0 and not is_transactional):
             return
         last_offset = base_offset + header.last_offset_delta
         if header.producer_id >= FIRST_ID:
             self._requests.add(header.producer_id, KeptRequest(base_offset, last_offset, now_ms))
             return
-        last = advance_sequence(header.base_sequence, header.last_offset_delta)
-        mark = BatchMetadata(header.base_sequence, last, base_offset, last_offset)
         entry = self._entries.get(header.producer_id)
-        if entry is None or entry.epoch != header.producer_epoch:
-            if entry is None and len(self._entries) >= PRODUCERS_MAX:
+        if entry is None:
+            if len(self._entries) >= PRODUCERS_MAX:
                 self._forget_oldest()
-            self._entries[header.producer_id] = ProducerEntry(header.producer_epoch, [mark], now_ms)
-            return
-        entry.marks.append(mark)
-        if len(entry.marks) > WINDOW:
-            del entry.marks[0]
+            entry = self._entries[header.producer_id] = ProducerEntry(header.producer_epoch, [], now_ms)
+        elif entry.epoch != header.producer_epoch:
+            entry.epoch, entry.marks = header.producer_epoch, []
         entry.last_append_ms = now_ms
+        if marker is not None:
+            entry.last_marker = MarkerMetadata(base_offset, marker.coordinator_epoch)
+            self.transactions.end(header.producer_id, base_offset)
+        elif is_transactional and header.records_count:
+            # A batch that compaction has emptied opens nothing, because its marker may be gone.
+            self.transactions.first_offsets.setdefault(header.producer_id, base_offset)
+        if header.base_sequence >= 0:
+            last = advance_sequence(header.base_sequence, header.last_offset_delta)
+            entry.marks.append(BatchMetadata(header.base_sequence, last, base_offset, last_offset))
+            if len(entry.marks) > WINDOW:
+                del entry.marks[0]
+
+    def note_decision(self, producer_id: int, decision: tuple[int, int]) -> None:
+        """Remember the coordinator epoch and the decision offset of the marker that was just appended."""
+        self._entries[producer_id].last_decision = decision
 
     def _forget_oldest(self) -> None:
-        by_age = sorted(self._entries, key=lambda pid: self._entries[pid].marks[-1].last_offset)
+        idle = [pid for pid in self._entries if pid not in self.transactions.first_offsets]
+        by_age = sorted(idle, key=lambda pid: self._entries[pid].last_offset)
         for producer_id in by_age[: max(1, PRODUCERS_MAX // 10)]:
             del self._entries[producer_id]
 
@@ -166,7 +218,7 @@ class ProducerStates:
         old = [
             producer_id
             for producer_id, entry in self._entries.items()
-            if now_ms - entry.last_append_ms >= expiration_ms
+            if now_ms - entry.last_append_ms >= expiration_ms and producer_id not in self.transactions.first_offsets
         ]
         for producer_id in old:
             del self._entries[producer_id]
@@ -193,10 +245,13 @@ class ProducerStates:
         same state as this log.
         """
         other = ProducerStates()
+        begun = {pid: first for pid, first in self.transactions.first_offsets.items() if first < offset}
+        other.transactions.first_offsets.update(begun)
         for producer_id, entry in self._entries.items():
             marks = [mark for mark in entry.marks if mark.last_offset < offset]
-            if marks:
-                other._entries[producer_id] = ProducerEntry(entry.epoch, marks, entry.last_append_ms)
+            marker = entry.last_marker if entry.last_marker.offset < offset else NO_MARKER
+            if marks or marker != NO_MARKER or producer_id in begun:
+                other._entries[producer_id] = ProducerEntry(entry.epoch, marks, entry.last_append_ms, marker)
         other._requests = self._requests.before(offset)
         return other
 
@@ -208,6 +263,8 @@ class ProducerStates:
             entry = self._entries.get(producer_id)
             if entry is not None:
                 other._entries[producer_id] = ProducerEntry(entry.epoch, list(entry.marks), entry.last_append_ms)
+            if producer_id in self.transactions.first_offsets:
+                other.transactions.first_offsets[producer_id] = self.transactions.first_offsets[producer_id]
             kept = self._requests.get(producer_id)
             if kept is not None:
                 other._requests.add(producer_id, kept)
@@ -222,11 +279,21 @@ class ProducerStates:
     def encode(self, metadata_level: int) -> bytes:
         """Return a snapshot for `decode`, in the format of a metadata level. Its second byte is the version."""
         version = formats.PRODUCER_STATE.version_at(metadata_level)
+        markers = {pid: entry.last_marker for pid, entry in self._entries.items() if entry.last_marker != NO_MARKER}
+        if markers or self.transactions.first_offsets:
+            # Transactions prove that the level was raised, even if this replica has not applied that yet.
+            version = max(version, TRANSACTIONS_VERSION)
+        if version < TRANSACTIONS_VERSION:
+            return self._encode_batches()
+        return msgspec.msgpack.encode((version, self._encode_batches(), markers, self.transactions.first_offsets))
+
+    def _encode_batches(self) -> bytes:
+        """Return a snapshot of version 1."""
         rows = [(pid, entry.epoch, entry.last_append_ms, entry.marks) for pid, entry in self._entries.items()]
         if not len(self._requests):
-            return msgspec.msgpack.encode((version, rows))
+            return msgspec.msgpack.encode((1, rows))
         # An array of two: the version, and an array of this many rows, the last of which are already encoded.
-        begin = b"\x92" + bytes((version,)) + MANY_ROWS + len(self).to_bytes(4)
+        begin = b"\x92\x01" + MANY_ROWS + len(self).to_bytes(4)
         return b"".join((begin, *map(msgspec.msgpack.encode, rows), self._requests.encode()))
 
     @classmethod
@@ -235,6 +302,9 @@ class ProducerStates:
         if len(data) > 1:
             formats.PRODUCER_STATE.check(data[1], "a snapshot of producers")
         states = cls()
+        markers: dict[int, MarkerMetadata] = {}
+        if data[1:2] != b"\x01":
+            _, data, markers, states.transactions.first_offsets = _transactions_decoder.decode(data)
         if data[2:3] == MANY_ROWS:
             requests = memoryview(data)[rows_at_end(data) :]
             states._requests.load_rows(requests)
@@ -242,12 +312,15 @@ class ProducerStates:
             data = data[:3] + others.to_bytes(4) + data[7 : len(data) - len(requests)]
         _, rows = _snapshot_decoder.decode(data)
         for producer_id, epoch, last_append_ms, marks in rows:
-            states._entries[producer_id] = ProducerEntry(epoch, marks, last_append_ms)
+            states._entries[producer_id] = ProducerEntry(
+                epoch, marks, last_append_ms, markers.get(producer_id, NO_MARKER)
+            )
         return states
 
 
 _Row = tuple[int, int, int, list[BatchMetadata]]
 _snapshot_decoder = msgspec.msgpack.Decoder(tuple[int, list[_Row]])
+_transactions_decoder = msgspec.msgpack.Decoder(tuple[int, bytes, dict[int, MarkerMetadata], dict[int, int]])
 
 
 def _mark_of(kept: KeptRequest) -> BatchMetadata:

@@ -199,8 +199,8 @@ def _dispatcher() -> ApiDispatcher:
         quotas,
         SendBudget(1 << 20),
     )
-    nobody: Any = SimpleNamespace(connection_lost=None)
-    produce_api = KafkaProduce(handler, MetadataCache(), quotas)
+    nobody: Any = SimpleNamespace(connection_lost=None, transaction=lambda *_, **__: None)
+    produce_api = KafkaProduce(handler, MetadataCache(), quotas, nobody)
     return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody)
 
 

@@ -88,7 +88,7 @@ def test_a_topic_that_checks_records_rejects_wrong_offset_deltas(deltas: tuple[i
     assert log.log_end_offset == 2
 
 
-def test_transactions_are_rejected_with_kafkas_authorization_error() -> None:
+def test_a_transactional_batch_without_a_transaction_gets_kafkas_authorization_error() -> None:
     with pytest.raises(TransactionalBatchError) as refused:
         log_with().append_as_leader(with_attributes(0x10), 0, NOW_MS)
     assert refused.value.code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED

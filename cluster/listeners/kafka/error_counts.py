@@ -20,7 +20,7 @@ async def _answer_and_count(api: KafkaApi, errors: Counter[ErrorCode], client: C
     for item in items:
         # An item that is already encoded has no fields.
         if isinstance(item, KafkaMessage):
-            if code := getattr(item, "error_code", 0):
+            if code := getattr(item, _error_field(type(item)), 0):
                 errors[ErrorCode(code)] += 1
             for name in _lists_with_errors(type(item)):
                 items += (getattr(item, name) or ())[: COUNTED_ITEMS_MAX - len(items)]
@@ -28,9 +28,14 @@ async def _answer_and_count(api: KafkaApi, errors: Counter[ErrorCode], client: C
 
 
 @cache
+def _error_field(kind: type[KafkaMessage]) -> str:
+    return next((name for name in kind.__struct_fields__ if name.endswith("error_code")), "")
+
+
+@cache
 def _lists_with_errors(kind: type[KafkaMessage]) -> tuple[str, ...]:
     return tuple(
         each.name
         for each in kind.FIELDS
-        if each.array and each.item and ("error_code" in each.item.__struct_fields__ or _lists_with_errors(each.item))
+        if each.array and each.item and (_error_field(each.item) or _lists_with_errors(each.item))
     )

@@ -3,11 +3,13 @@
 from typing import NamedTuple
 
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL
+from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, TRANSACTIONS_LEVEL
 from ottla.wire.messages.api_versions import FinalizedFeatureKey, SupportedFeatureKey
 
 GROUP_VERSION = 1
 """The level with KIP-848 groups."""
+TRANSACTION_VERSION = 2
+"""The level with KIP-890 transactions."""
 LEVEL_ZERO_FROM_VERSION = 4
 """Java clients 3.3 to 3.7 reject a response with a supported feature that begins at level 0. Like Kafka, Ottla omits
 such features from the versions of ApiVersions that these clients send (KAFKA-17492)."""
@@ -32,14 +34,18 @@ def features(image: MetadataImage, api_version: int) -> Features:
     supported: tuple[SupportedFeatureKey, ...] = (
         SupportedFeatureKey(name="group.version", max_version=GROUP_VERSION),
         SupportedFeatureKey(name="metadata.version", min_version=1, max_version=LATEST_METADATA_LEVEL),
+        SupportedFeatureKey(name="transaction.version", max_version=TRANSACTION_VERSION),
     )
     if api_version < LEVEL_ZERO_FROM_VERSION:
         supported = tuple(feature for feature in supported if feature.min_version > 0)
     if not level:
         # There is no metadata from a controller yet.
         return Features(supported, -1, ())
-    finalized = (
-        FinalizedFeatureKey(name="group.version", max_version_level=GROUP_VERSION, min_version_level=GROUP_VERSION),
-        FinalizedFeatureKey(name="metadata.version", max_version_level=level, min_version_level=level),
+    levels = {"group.version": GROUP_VERSION, "metadata.version": level}
+    if level >= TRANSACTIONS_LEVEL:
+        levels["transaction.version"] = TRANSACTION_VERSION
+    finalized = tuple(
+        FinalizedFeatureKey(name=name, max_version_level=version, min_version_level=version)
+        for name, version in levels.items()
     )
     return Features(supported, image.offset, finalized)

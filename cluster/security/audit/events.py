@@ -29,6 +29,7 @@ class AuditKind(StrEnum):
     GROUP_DELETED = "group_deleted"
     OFFSETS_DELETED = "offsets_deleted"
     OFFSETS_RESET = "offsets_reset"
+    TRANSACTION_ABORTED = "transaction_aborted"
     CERTIFICATES_LOADED = "certificates_loaded"
     CERTIFICATES_REFUSED = "certificates_refused"
     RECOVERY = "recovery"

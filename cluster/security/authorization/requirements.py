@@ -27,6 +27,10 @@ INTERNAL_CHANGE = "ChangeInternalTopic"
 """The row for a request that creates, extends or deletes an internal topic."""
 FREE = Requirement({})
 _WRITE = Requirement({TOPIC: Operation.WRITE})
+_PRODUCE = Requirement(
+    {TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},
+    "Only a request in a transaction has a transactional id.",
+)
 _READ = Requirement({TOPIC: Operation.READ})
 _DESCRIBE = Requirement({TOPIC: Operation.DESCRIBE})
 _DELETE = Requirement({TOPIC: Operation.DELETE})
@@ -51,7 +55,7 @@ _ALTER_CLUSTER = Requirement({CLUSTER: Operation.ALTER})
 _METRICS = _DESCRIBE_CLUSTER._replace(note="The metrics reveal the names of all topics and groups.")
 
 REQUIRED: Mapping[str, Requirement] = {
-    "Produce": _WRITE,
+    "Produce": _PRODUCE,
     "StreamProduce": _WRITE,
     "Publish": _WRITE,
     "StreamPublish": _WRITE,
@@ -125,7 +129,14 @@ REQUIRED: Mapping[str, Requirement] = {
         "With DESCRIBE on the cluster, the list has all groups. Without it, denied groups are left out.",
     ),
     "DeleteGroups": Requirement({GROUP: Operation.DELETE}),
-    "DescribeTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}),
+    "AddPartitionsToTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE, TOPIC: Operation.WRITE}),
+    "AddOffsetsToTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE, GROUP: Operation.READ}),
+    "TxnOffsetCommit": Requirement({TRANSACTIONAL_ID: Operation.WRITE, **_COMMIT.rights}),
+    "EndTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
+    "WriteTxnMarkers": _ALTER_CLUSTER,
+    "DescribeTransactions": Requirement(
+        {TRANSACTIONAL_ID: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The response leaves out denied topics."
+    ),
     "ListTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}, "The list leaves out denied ids."),
     "DescribeAcls": _DESCRIBE_CLUSTER,
     "ExplainAccess": _DESCRIBE_CLUSTER,

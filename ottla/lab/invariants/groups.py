@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Protocol
 
+from ottla.cluster.coordination.batches import stored_records
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.groups.classic.group import ClassicGroupState
 from ottla.cluster.groups.coordinator import Coordinator
@@ -11,7 +12,8 @@ from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
-from ottla.records.stream import decode_batches, end_offset
+from ottla.records.stream import end_offset
+from ottla.records.transactions import Marker
 
 
 class OffsetInvariant(Protocol):
@@ -55,7 +57,7 @@ class OffsetReplayInvariant:
 
     def __init__(self) -> None:
         # The offsets that result from the records before a position.
-        self._replayed: dict[CoordinatorShard[Coordinator], tuple[CommittedOffsets, int]] = {}
+        self._replayed: dict[CoordinatorShard[Coordinator], tuple[CommittedOffsets, OffsetLoader, int]] = {}
 
     def replay_problems(self, broker: Broker) -> Iterator[str]:
         """Yield the groups whose offsets differ."""
@@ -73,13 +75,21 @@ class OffsetReplayInvariant:
                     )
 
     def _replay(self, shard: CoordinatorShard[Coordinator]) -> CommittedOffsets:
-        log, committed, loader = shard.partition.log, shard.partition.high_watermark, OffsetLoader()
-        offsets, position = self._replayed.get(shard) or (CommittedOffsets(), log.log_start_offset)
+        log, committed = shard.partition.log, shard.partition.high_watermark
+        offsets, loader, position = self._replayed.get(shard) or (
+            CommittedOffsets(),
+            OffsetLoader(),
+            log.log_start_offset,
+        )
         while position < committed and len(batches := log.read(position, 1 << 20, end_offset=committed)):
-            for record in decode_batches(batches):
-                if record.key is not None and is_position(record.key):
+            for producer_id, record in stored_records(batches):
+                if isinstance(record, Marker):
+                    loader.load_marker(record)
+                elif producer_id >= 0 and record.key and record.value:
+                    loader.load_pending(producer_id, record.key, record.value)
+                elif record.key is not None and is_position(record.key):
                     loader.load_record(record.key, record.value)
             position = end_offset(batches)
         list(loader.replay(offsets))
-        self._replayed[shard] = offsets, position
+        self._replayed[shard] = offsets, loader, position
         return offsets

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from ottla.cluster.node.broker import Broker
-from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 
 def lease_problems(broker: Broker) -> Iterator[str]:
@@ -14,5 +14,5 @@ def lease_problems(broker: Broker) -> Iterator[str]:
         yield f"node {broker.node_id} has no lease, and reports that it is ready"
     for partition in broker.replicas.partitions.values():
         # A coordinator also writes without a request, for example when a session expires.
-        if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC):
+        if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC, TRANSACTIONS_TOPIC):
             yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name}"

@@ -99,7 +99,7 @@ async def with_listener(
         listener.unsent,
     )
     dispatcher = ApiDispatcher(
-        KafkaProduce(handler, metadata, quotas),
+        KafkaProduce(handler, metadata, quotas, None),  # type: ignore[arg-type]
         fetch,
         dict([api(HeartbeatRequest, answer or at_once), *others]),
         metadata,
@@ -337,7 +337,7 @@ def test_a_future_api_versions_request_is_answered_in_version_0() -> None:
         found = decode(ApiVersionsResponse, 3, True, memoryview(body))
         produced = next(each for each in found.api_keys if each.api_key == 0)
         # The range starts at 0, although 3 is the oldest supported version (KAFKA-18659).
-        assert (produced.min_version, produced.max_version) == (0, 11)
+        assert (produced.min_version, produced.max_version) == (0, 12)
 
     asyncio.run(with_listener(use))
 

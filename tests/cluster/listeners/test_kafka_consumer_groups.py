@@ -71,7 +71,7 @@ class ListenerUnderTest:
         self.groups = KafkaGroups(handler, HarnessClock(self.harness))
         self.describe = KafkaConsumerGroupDescribe(handler, self)
         self.offsets = KafkaGroupOffsets(handler, self)
-        self.admin = KafkaGroupAdmin(handler, None, self)  # type: ignore[arg-type]
+        self.admin = KafkaGroupAdmin(handler, None, self, None)  # type: ignore[arg-type]
 
     def heartbeat_answered(self, _group_id: str, _member_id: str) -> None:
         """Do nothing: these tests do not cover connections."""
@@ -221,7 +221,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
         "group.version": 1,
         "metadata.version": 1,
     }
-    assert {each.name for each in found.supported} == {"group.version", "metadata.version"}
+    assert {each.name for each in found.supported} == {"group.version", "metadata.version", "transaction.version"}
     assert features(EMPTY_IMAGE, 4).finalized == ()
     assert features(EMPTY_IMAGE, 4).epoch == -1
 
@@ -229,7 +229,11 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
 def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> None:
     announced = features(ListenerUnderTest().image, 3)
     assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 1)]
-    assert {feature.name for feature in announced.finalized} == {"group.version", "metadata.version"}
+    assert {feature.name for feature in announced.finalized} == {
+        "group.version",
+        "metadata.version",
+        "transaction.version",
+    }
 
 
 def test_members_get_only_expected_errors_while_groups_load() -> None:

@@ -117,7 +117,7 @@ def _enlarging(handler: Any) -> Awaitable[object]:
 
 def _deleting(handler: Any) -> Awaitable[object]:
     names = tuple(f"g{each}" for each in range(MANY))
-    return KafkaGroupAdmin(handler, handler, handler).delete(CLIENT, DeleteGroupsRequest(groups_names=names))
+    return KafkaGroupAdmin(handler, handler, handler, handler).delete(CLIENT, DeleteGroupsRequest(groups_names=names))
 
 
 def _setting(handler: Any) -> Awaitable[object]:

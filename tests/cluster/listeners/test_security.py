@@ -1,11 +1,9 @@
-"""Requests for authentication, ACLs or transactions get an error rather than a disconnect."""
+"""Requests for authentication or ACLs get an error rather than a disconnect."""
 
 import asyncio
 from typing import Any
 
 from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
-from ottla.cluster.listeners.kafka.apis.group_admin import KafkaGroupAdmin
-from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
 from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.authorization.authorizer import AllowAll
@@ -14,14 +12,9 @@ from ottla.errors import ErrorCode
 from ottla.wire.messages.create_acls import AclCreation, CreateAclsRequest
 from ottla.wire.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
-from ottla.wire.messages.describe_transactions import DescribeTransactionsRequest
-from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
-from ottla.wire.messages.init_producer_id import InitProducerIdRequest
-from ottla.wire.messages.list_transactions import ListTransactionsRequest
 from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest
 from tests.callers import ANYBODY
-from tests.cluster.served import Served
 
 CLIENT = Client(ANYBODY, 0)
 
@@ -46,26 +39,5 @@ def test_acl_requests_report_that_security_is_disabled() -> None:
         assert [each.error_code for each in made.results] == [refused] * 2
         gone = await acls.delete_acls(CLIENT, DeleteAclsRequest(filters=(DeleteAclsFilter(),)))
         assert [each.error_code for each in gone.filter_results] == [refused]
-
-    asyncio.run(run())
-
-
-def test_a_transactional_producer_is_refused_for_good() -> None:
-    """Clients retry any other error, so they would hang until their timeout."""
-
-    async def run() -> None:
-        nothing: Any = None
-        admin = KafkaGroupAdmin(nothing, nothing, nothing)
-        wanted = FindCoordinatorRequest(key_type=1, coordinator_keys=("t",))
-        (found,) = (await admin.find(CLIENT._replace(api_version=4), wanted)).coordinators
-        assert found.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        assert "no transactions" in (found.error_message or "")
-        producers = KafkaProducers(nothing, Served(nothing))
-        made = await producers.init(CLIENT, InitProducerIdRequest(transactional_id="t"))
-        assert made.error_code == ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-        named = DescribeTransactionsRequest(transactional_ids=("t",))
-        (state,) = (await describe_transactions(CLIENT, named)).transaction_states
-        assert state.error_code == ErrorCode.TRANSACTIONAL_ID_NOT_FOUND
-        assert (await list_transactions(CLIENT, ListTransactionsRequest())).transaction_states == ()
 
     asyncio.run(run())

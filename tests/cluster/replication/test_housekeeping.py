@@ -29,7 +29,7 @@ def settings(threads: int = 1) -> DynamicConfig:
 
 def keeper(*partitions: Partition, now_ms: int = NOW_MS) -> tuple[Housekeeping, Any]:
     manager: Any = SimpleNamespace(partitions={each.identity: each for each in partitions})
-    return Housekeeping(manager, SetClock(wall=now_ms), settings()), manager
+    return Housekeeping(manager, SetClock(wall=now_ms), settings(), MetadataCache()), manager
 
 
 async def look_after(harness: Housekeeping) -> None:
@@ -75,7 +75,7 @@ def test_with_a_wrong_clock_only_size_counts() -> None:
     compacted = filled(2, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
     manager: Any = SimpleNamespace(partitions={each.identity: each for each in (old, large, compacted)})
     wrong = SetClock(wall=NOW_MS + 999 * HOUR_MS, may_delete=False)
-    simulate(look_after(Housekeeping(manager, wrong, settings())))
+    simulate(look_after(Housekeeping(manager, wrong, settings(), MetadataCache())))
     assert old.log.log_start_offset == 0
     assert large.log.log_start_offset > 0
     assert len(values(compacted)) == 10
@@ -124,7 +124,7 @@ def test_the_number_of_logs_cleaned_at_once_is_bounded(threads: int, together: i
         each.log.compact = compact  # type: ignore[method-assign]
     manager: Any = SimpleNamespace(partitions={each.identity: each for each in partitions})
     clock = SetClock()
-    simulate(Housekeeping(manager, clock, settings(threads)).compact())
+    simulate(Housekeeping(manager, clock, settings(threads), MetadataCache()).compact())
     assert (most, busy) == (together, 0)
 
 

@@ -108,8 +108,8 @@ def test_a_broker_of_another_cluster_is_rejected() -> None:
 
 
 def test_a_broker_that_does_not_know_the_level_is_refused() -> None:
-    with pytest.raises(UnsupportedMetadataLevelError, match=r"levels 3 to 4, the cluster is at 2"):
-        Lab(0).call(request(min_metadata_level=3, max_metadata_level=4), replies.BrokerRegistered)
+    with pytest.raises(UnsupportedMetadataLevelError, match=r"levels 4 to 5, the cluster is at 3"):
+        Lab(0).call(request(min_metadata_level=4, max_metadata_level=5), replies.BrokerRegistered)
 
 
 def test_a_negative_node_id_is_rejected() -> None:

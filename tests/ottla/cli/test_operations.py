@@ -193,8 +193,8 @@ def _fewer_and_more_nodes(run: Operator, cluster: LocalCluster) -> None:
     run("local start 4")
     run("quorum add 4")
     run("topics reassign --replication-factor 3 --wait")
-    assert "metadata level 2" in run("cluster describe")
-    run("cluster raise-level 2")
+    assert "metadata level 3" in run("cluster describe")
+    run("cluster raise-level 3")
 
 
 def _a_lost_majority(run: Operator, cluster: LocalCluster) -> None:

@@ -50,7 +50,7 @@ COMMANDS = {
     "ottla quorum describe": Recommended("ottla quorum describe", f"{STATES}::_looks_at_a_quorum_without_a_majority"),
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
-    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 2", OPERATIONS),
+    "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 3", OPERATIONS),
     "ottla acls list": Recommended("ottla acls list"),
     # Topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),

@@ -1,6 +1,7 @@
 """Fetch over the Kafka protocol, with fetch sessions."""
 
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import compress
 from typing import Any
 from uuid import UUID
@@ -23,6 +24,7 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
 from ottla.cluster.listeners.kafka.idle_polls import MAX_WAIT_S, IdlePolls, PollRequest
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
 from ottla.cpu_threads import run_in_cpu_thread
@@ -171,12 +173,14 @@ class KafkaFetch:
             reader=FetchClient(
                 client.api_version >= ANY_REPLICA_FROM,
                 self._racks.near(request.rack_id, client.caller.listener) if request.rack_id else None,
+                isolation_of(request.isolation_level),
             ),
         )
         if client.connection is not None and client.connection.session_expired:
             # The records may have been appended after the expiry. The client gets them after its next login.
             found = await map_in_pieces(found, lambda fetched: fetched._replace(batches=EMPTY))
-        results |= zip((key for key, _ in known), await map_in_pieces(found, _fetched), strict=True)
+        fetched = await map_in_pieces(found, partial(_fetched, lists_aborted=bool(request.isolation_level)))
+        results |= zip((key for key, _ in known), fetched, strict=True)
         read = await collect_in_pieces(zip(asked, found, strict=True))
         return await collect_in_pieces((key, results[key]) for key, _ in partitions), read
 
@@ -201,7 +205,7 @@ def _forgotten(topics: Iterable[ForgottenTopic]) -> Iterable[PartitionKey]:
             yield PartitionKey(topic.topic, topic.topic_id, partition)
 
 
-def _fetched(found: Fetched) -> PartitionFetched:
+def _fetched(found: Fetched, *, lists_aborted: bool) -> PartitionFetched:
     if found.error is not None:
         return _failed(found.partition, found.error)
     return PartitionFetched(
@@ -212,6 +216,7 @@ def _fetched(found: Fetched) -> PartitionFetched:
         found.batches,
         preferred_read_replica=found.read_from,
         last_stable_offset=found.last_stable_offset,
+        aborted=found.aborted if lists_aborted else None,
     )
 
 

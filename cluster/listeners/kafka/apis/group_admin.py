@@ -4,13 +4,15 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
 from ottla.cluster.groups.views import GroupView
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
-from ottla.cluster.listeners.kafka.apis.producers import REASON, REFUSAL
 from ottla.cluster.listeners.kafka.group_versions import GROUP_KEY, MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.transaction_versions import known_code
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
+from ottla.wire.api_keys import ApiKey
 from ottla.wire.messages.delete_groups import DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.describe_groups import (
     DescribedGroup,
@@ -34,13 +36,18 @@ class KafkaGroupAdmin:
     `metadata` provides the addresses of coordinators.
     """
 
-    def __init__(self, groups: GroupService, location: CoordinatorLocator, metadata: Metadata) -> None:
+    def __init__(
+        self, groups: GroupService, location: CoordinatorLocator, metadata: Metadata, transactions: TransactionService
+    ) -> None:
         self._groups = groups
-        self._location = location
+        self._locators: dict[int, CoordinatorLocator | TransactionService] = {
+            GROUP_KEY: location,
+            TRANSACTION_KEY: transactions,
+        }
         self._metadata = metadata
 
     async def find(self, client: Client, request: FindCoordinatorRequest) -> FindCoordinatorResponse:
-        """Answer FindCoordinator, for several groups since version 4."""
+        """Answer FindCoordinator, for several keys since version 4."""
         if client.api_version >= MANY_KEYS:
             coordinators = []
             yield_budget = YieldBudget()
@@ -59,15 +66,14 @@ class KafkaGroupAdmin:
 
     async def _find(self, client: Client, key: str, request: FindCoordinatorRequest) -> Coordinator:
         nowhere = Coordinator(key=key, node_id=-1, port=-1)
-        if request.key_type != GROUP_KEY:
+        if request.key_type not in self._locators:
             nowhere.error_code = ErrorCode.INVALID_REQUEST
-            if request.key_type == TRANSACTION_KEY:
-                nowhere.error_code, nowhere.error_message = REFUSAL, REASON
             return nowhere
         try:
-            node_id = await self._location.coordinator(client.caller, key)
+            node_id = await self._locators[request.key_type].coordinator(client.caller, key)
         except OttlaError as error:
-            nowhere.error_code, nowhere.error_message = error.code, str(error)
+            nowhere.error_code = known_code(error.code, ApiKey.FIND_COORDINATOR, client.api_version)
+            nowhere.error_message = str(error)
             return nowhere
         endpoint = kafka_endpoint(self._metadata.image, node_id, client.caller.listener)
         if endpoint is None:

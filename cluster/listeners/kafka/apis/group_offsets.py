@@ -8,7 +8,7 @@ from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.listeners.kafka.group_versions import GROUP_ERROR_FROM, MANY_GROUPS, TOPIC_IDS
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.groups import UNSTABLE_OFFSET, GroupService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.offset_commit import (
@@ -98,7 +98,10 @@ class KafkaGroupOffsets:
             by_id = client.api_version >= TOPIC_IDS
             yield_budget = YieldBudget()
             found_groups = [
-                await self._fetch_group(client.caller, each, yield_budget, by_id=by_id) for each in request.groups
+                await self._fetch_group(
+                    client.caller, each, yield_budget, by_id=by_id, require_stable=request.require_stable
+                )
+                for each in request.groups
             ]
             return OffsetFetchResponse(groups=tuple(found_groups))
         wanted = None
@@ -107,7 +110,9 @@ class KafkaGroupOffsets:
                 OffsetPartition(topic.name, index) for topic in request.topics for index in topic.partition_indexes
             )
         try:
-            found = self._groups.positions(client.caller, request.group_id, wanted)
+            found = self._groups.positions(
+                client.caller, request.group_id, wanted, require_stable=request.require_stable
+            )
         except OttlaError as error:
             return _failed(request, error, client.api_version)
         return OffsetFetchResponse(
@@ -120,6 +125,7 @@ class KafkaGroupOffsets:
                             committed_offset=position.offset,
                             committed_leader_epoch=position.leader_epoch,
                             metadata=position.metadata,
+                            error_code=_code(position),
                         )
                         for index, position in positions
                     ),
@@ -129,7 +135,13 @@ class KafkaGroupOffsets:
         )
 
     async def _fetch_group(
-        self, caller: Caller, wanted: OffsetFetchRequestGroup, yield_budget: YieldBudget, *, by_id: bool
+        self,
+        caller: Caller,
+        wanted: OffsetFetchRequestGroup,
+        yield_budget: YieldBudget,
+        *,
+        by_id: bool,
+        require_stable: bool,
     ) -> OffsetFetchResponseGroup:
         await yield_budget.pause()
         ids: dict[str, UUID | None] = {}
@@ -149,7 +161,12 @@ class KafkaGroupOffsets:
                 )
         try:
             found = self._groups.positions(
-                caller, wanted.group_id, asked, member_id=wanted.member_id, member_epoch=wanted.member_epoch
+                caller,
+                wanted.group_id,
+                asked,
+                member_id=wanted.member_id,
+                member_epoch=wanted.member_epoch,
+                require_stable=require_stable,
             )
         except OttlaError as error:
             return OffsetFetchResponseGroup(group_id=wanted.group_id, error_code=error.code)
@@ -167,6 +184,7 @@ class KafkaGroupOffsets:
                     committed_offset=position.offset,
                     committed_leader_epoch=position.leader_epoch,
                     metadata=position.metadata,
+                    error_code=_code(position),
                 )
             )
         known = (
@@ -199,6 +217,10 @@ class KafkaGroupOffsets:
                 OffsetDeleteResponseTopic(name=name, partitions=tuple(found)) for name, found in topics.items()
             )
         )
+
+
+def _code(position: CommittedOffset) -> ErrorCode:
+    return ErrorCode.UNSTABLE_OFFSET_COMMIT if position is UNSTABLE_OFFSET else ErrorCode.NONE
 
 
 def _by_topic(found: Mapping[OffsetPartition, CommittedOffset]) -> dict[str, list[tuple[int, CommittedOffset]]]:

@@ -4,8 +4,10 @@ from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.delete_records import DeleteRecordsService
+from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import ErrorCode, OttlaError
@@ -54,11 +56,13 @@ class KafkaOffsets:
             found = []
             for each in topic.partitions:
                 await yield_budget.pause()
-                found.append(await self._find(client, topic.name, each))
+                found.append(await self._find(client, topic.name, each, isolation_of(request.isolation_level)))
             topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(found)))
         return ListOffsetsResponse(topics=tuple(topics))
 
-    async def _find(self, client: Client, topic: str, wanted: ListOffsetsPartition) -> ListOffsetsPartitionResponse:
+    async def _find(
+        self, client: Client, topic: str, wanted: ListOffsetsPartition, isolation: Isolation
+    ) -> ListOffsetsPartitionResponse:
         index = wanted.partition_index
         try:
             self._partition(client.caller, "ListOffsets", topic, index).check_epoch(wanted.current_leader_epoch)
@@ -69,7 +73,7 @@ class KafkaOffsets:
         if wanted.timestamp < NEVER_TIERED:
             return ListOffsetsPartitionResponse(partition_index=index, error_code=ErrorCode.UNSUPPORTED_VERSION)
         spec = _SPECS.get(wanted.timestamp, OffsetQuery.TIMESTAMP)
-        found = await self._offsets.find(client.caller, topic, index, spec, wanted.timestamp)
+        found = await self._offsets.find(client.caller, topic, index, spec, wanted.timestamp, isolation)
         if found.error is not None:
             code = found.error.code
             if code is ErrorCode.LEADER_NOT_AVAILABLE and client.api_version >= OFFSET_NOT_AVAILABLE_FROM:

@@ -8,6 +8,7 @@ from ottla.clock import real_time
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
+from ottla.cluster.listeners.kafka.transaction_versions import ADDS_PARTITIONS_FROM, known_code
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import (
     ACKS_NONE,
@@ -17,12 +18,14 @@ from ottla.cluster.services.produce import (
     call_when_replicated,
     merge_rejected,
 )
+from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE
 from ottla.kraft.metadata_cache import Metadata
 from ottla.node_log import get_logger
-from ottla.records.batch import HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, batch_size
+from ottla.records.batch import FLAGS_AT, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, batch_size
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.headers import RequestHeader, response_header
@@ -31,7 +34,6 @@ from ottla.wire.produce import FLEXIBLE, PartitionProduced, PartitionRecords, de
 log = get_logger("kafka")
 
 _MAGIC_AT = 16
-_ATTRIBUTES_LOW_AT = 22
 _COUNT_AT = 57
 _NO_OFFSET = bytes(8)
 _NO_RECORDS = bytes(4)
@@ -42,7 +44,10 @@ _ZSTD_FROM = 7
 class KafkaProduce:
     """Answers Produce. `metadata` provides the addresses of new leaders."""
 
-    def __init__(self, service: ProduceService, metadata: Metadata, quotas: ClientQuotas) -> None:
+    def __init__(
+        self, service: ProduceService, metadata: Metadata, quotas: ClientQuotas, transactions: TransactionService
+    ) -> None:
+        self._transactions = transactions
         self._quotas = quotas
         self._service = service
         self._metadata = metadata
@@ -81,28 +86,43 @@ class KafkaProduce:
 
         async def append_records_in_steps() -> None:
             results = await self._service.append_records_in_steps(
-                client.caller, taken, request.acks, client.connection_id
+                client.caller, taken, request.acks, client.connection_id, transaction
             )
             respond_when_replicated(merge_rejected(results, refused))
 
+        try:
+            transaction = self._transaction(client, request.transactional_id)
+        except OttlaError as error:
+            respond_when_replicated([Produced(topic, index, error) for topic, index, _ in request.partitions])
+            return None
         taken, refused = _single_batches(request.partitions, header.api_version)
-        if self._service.needs_steps(client.caller, taken):
+        if self._service.needs_steps(client.caller, taken, transaction):
             steps = append_records_in_steps()
             return steps if began_s is None else self._quotas.timed(client.caller, steps)
         respond_when_replicated(
             merge_rejected(
-                self._service.append_records(client.caller, taken, request.acks, client.connection_id), refused
+                self._service.append_records(client.caller, taken, request.acks, client.connection_id, transaction),
+                refused,
             )
         )
         if began_s is not None:
             self._quotas.charge_request_time(client.caller, real_time.perf_counter() - began_s)
         return None
 
+    def _transaction(self, client: Client, transactional_id: str | None) -> ProducerTransaction | None:
+        # Some clients send an empty id instead of none.
+        if not transactional_id:
+            return None
+        adds_partitions = client.api_version >= ADDS_PARTITIONS_FROM[ApiKey.PRODUCE]
+        return self._transactions.transaction(
+            client.caller, "Produce", transactional_id, adds_partitions=adds_partitions
+        )
+
     def _throttle_s(self, caller: Caller, size: int) -> float:
         return max(self._quotas.charge_quota(caller, PRODUCER_BYTE_RATE, size), self._quotas.request_throttle_s(caller))
 
     def _encode_response(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
-        produced = [_produced(each) for each in results]
+        produced = [_produced(each, client.api_version) for each in results]
         leaders = {each.leader_id for each in produced if each.leader_id >= 0}
         endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
         return encode_produced(produced, client.api_version, endpoints, throttle_ms(throttle_s))
@@ -146,14 +166,14 @@ def _single_batch(records: memoryview | None, version: int) -> memoryview:
         raise InvalidRecordError("the leader assigns offsets: a producer's batch must begin at 0")
     if records[_COUNT_AT : _COUNT_AT + 4] == _NO_RECORDS:
         raise InvalidRecordError("a record batch without records")
-    if version < _ZSTD_FROM and records[_ATTRIBUTES_LOW_AT] & 0x07 == _ZSTD:
+    if version < _ZSTD_FROM and records[FLAGS_AT] & 0x07 == _ZSTD:
         raise UnsupportedCompressionError(
             f"Produce version {version} does not support zstd; use version {_ZSTD_FROM} (KIP-110)"
         )
     return records
 
 
-def _produced(result: Produced) -> PartitionProduced:
+def _produced(result: Produced, version: int) -> PartitionProduced:
     error = result.error
     if error is None:
         return PartitionProduced(
@@ -168,4 +188,5 @@ def _produced(result: Produced) -> PartitionProduced:
     if isinstance(error, NotLeaderOrFollowerError) and error.leader_id >= 0:
         leader = (error.leader_id, error.leader_epoch)
     bad = error.records if isinstance(error, InvalidRecordError) else ()
-    return PartitionProduced(result.topic, result.partition, error.code, -1, -1, -1, str(error), *leader, bad)
+    code = known_code(error.code, ApiKey.PRODUCE, version)
+    return PartitionProduced(result.topic, result.partition, code, -1, -1, -1, str(error), *leader, bad)

@@ -1,17 +1,18 @@
-"""Idempotent producers: allocates their ids (KIP-98, KIP-360) and describes their state in a partition (KIP-664).
-
-There are no transactions. A transactional client gets a fatal error; otherwise it would retry until its timeout.
-"""
+"""Producers: allocates their ids (KIP-98, KIP-360) and describes their state in a partition (KIP-664)."""
 
 from functools import partial
 
-from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces, map_in_pieces
+from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.kafka.request import Client
+from ottla.cluster.listeners.kafka.transaction_versions import known_code
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.topic_names import check_topic_name
+from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.wire.api_keys import ApiKey
 from ottla.wire.messages.describe_producers import (
     DescribeProducersRequest,
     DescribeProducersResponse,
@@ -19,36 +20,25 @@ from ottla.wire.messages.describe_producers import (
     ProducerState,
     TopicResponse,
 )
-from ottla.wire.messages.describe_transactions import (
-    DescribeTransactionsRequest,
-    DescribeTransactionsResponse,
-    TransactionState,
-)
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
-from ottla.wire.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 
 EPOCH_MAX = 2**15 - 1
-# The epoch of a transaction coordinator; there is none without transactions.
-NO_COORDINATOR = -1
-REFUSAL = ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-"""Of the errors that clients expect from InitProducerId, the only one that all of them treat as fatal."""
-REASON = "Ottla has no transactions: remove transactional.id; idempotent producers do not need it"
 
 
 class KafkaProducers:
     """Allocates producer ids and describes the producers that write to a partition."""
 
-    def __init__(self, ids: ProducerIdManager, partitions: ServedPartitions) -> None:
+    def __init__(self, ids: ProducerIdManager, partitions: ServedPartitions, transactions: TransactionService) -> None:
+        self._transactions = transactions
         self._ids = ids
         self._partition = partitions.find
 
-    async def init(self, _client: Client, request: InitProducerIdRequest) -> InitProducerIdResponse:
-        """Return a new id, or the next epoch for an existing one (KIP-360). Any broker can answer: without
-        transactions, producers have no coordinator.
+    async def init(self, client: Client, request: InitProducerIdRequest) -> InitProducerIdResponse:
+        """Return a new id, or the next epoch for an existing one (KIP-360). Without a transactional id, any broker
+        can answer.
         """
         if request.transactional_id is not None:
-            code = ErrorCode.INVALID_REQUEST if not request.transactional_id else REFUSAL
-            return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+            return await self._init_transactional(client, request.transactional_id, request)
         if request.producer_id >= 0 and 0 <= request.producer_epoch < EPOCH_MAX:
             return InitProducerIdResponse(producer_id=request.producer_id, producer_epoch=request.producer_epoch + 1)
         try:
@@ -56,6 +46,21 @@ class KafkaProducers:
         except OttlaError as error:
             return InitProducerIdResponse(error_code=error.code, producer_epoch=-1)
         return InitProducerIdResponse(producer_id=producer_id)
+
+    async def _init_transactional(
+        self, client: Client, transactional_id: str, request: InitProducerIdRequest
+    ) -> InitProducerIdResponse:
+        if (request.producer_id < 0) != (request.producer_epoch < 0):
+            return InitProducerIdResponse(error_code=ErrorCode.INVALID_REQUEST, producer_epoch=-1)
+        current = None if request.producer_id < 0 else ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+        try:
+            producer_id, epoch = await self._transactions.init_producer(
+                client.caller, transactional_id, request.transaction_timeout_ms, current
+            )
+        except OttlaError as error:
+            code = known_code(error.code, ApiKey.INIT_PRODUCER_ID, client.api_version)
+            return InitProducerIdResponse(error_code=code, producer_epoch=-1)
+        return InitProducerIdResponse(producer_id=producer_id, producer_epoch=epoch)
 
     async def describe(self, client: Client, request: DescribeProducersRequest) -> DescribeProducersResponse:
         """Answer DescribeProducers for any replica on this broker. A follower may be behind its leader."""
@@ -82,23 +87,9 @@ class KafkaProducers:
                     producer_epoch=entry.epoch,
                     last_sequence=entry.last_sequence,
                     last_timestamp=entry.last_append_ms,
-                    coordinator_epoch=NO_COORDINATOR,
+                    coordinator_epoch=entry.last_marker.coordinator_epoch,
+                    current_txn_start_offset=partition.log.open_transactions.get(producer_id, -1),
                 )
                 for producer_id, entry in partition.log.active_producers()
             ),
         )
-
-
-async def list_transactions(_client: Client, _request: ListTransactionsRequest) -> ListTransactionsResponse:
-    """Answer ListTransactions (KIP-664): there are none."""
-    return ListTransactionsResponse()
-
-
-async def describe_transactions(_client: Client, request: DescribeTransactionsRequest) -> DescribeTransactionsResponse:
-    """Answer DescribeTransactions (KIP-664): every transactional id is unknown."""
-    return DescribeTransactionsResponse(
-        transaction_states=await collect_in_pieces(
-            TransactionState(error_code=ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id=each)
-            for each in request.transactional_ids
-        )
-    )

@@ -21,10 +21,11 @@ from ottla.cluster.listeners.kafka.apis.leadership import KafkaLeadership
 from ottla.cluster.listeners.kafka.apis.metadata import KafkaMetadata
 from ottla.cluster.listeners.kafka.apis.offsets import KafkaOffsets
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
-from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers, describe_transactions, list_transactions
+from ottla.cluster.listeners.kafka.apis.producers import KafkaProducers
 from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
+from ottla.cluster.listeners.kafka.apis.transactions import KafkaTransactions
 from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.error_counts import counting_errors
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
@@ -46,9 +47,13 @@ from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.cluster.services.transaction_markers import MarkerWriter
+from ottla.cluster.services.transactions import TransactionService
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import Metadata
+from ottla.wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
+from ottla.wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest
 from ottla.wire.messages.alter_client_quotas import AlterClientQuotasRequest
 from ottla.wire.messages.alter_configs import AlterConfigsRequest
 from ottla.wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsRequest
@@ -74,6 +79,7 @@ from ottla.wire.messages.describe_topic_partitions import DescribeTopicPartition
 from ottla.wire.messages.describe_transactions import DescribeTransactionsRequest
 from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest
 from ottla.wire.messages.elect_leaders import ElectLeadersRequest
+from ottla.wire.messages.end_txn import EndTxnRequest
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.incremental_alter_configs import IncrementalAlterConfigsRequest
@@ -93,7 +99,9 @@ from ottla.wire.messages.offset_for_leader_epoch import OffsetForLeaderEpochRequ
 from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest
+from ottla.wire.messages.txn_offset_commit import TxnOffsetCommitRequest
 from ottla.wire.messages.unregister_broker import UnregisterBrokerRequest
+from ottla.wire.messages.write_txn_markers import WriteTxnMarkersRequest
 
 
 class KafkaServices(NamedTuple):
@@ -121,11 +129,13 @@ class KafkaServices(NamedTuple):
     authorizer: Authorizer
     acls: AclService
     users: ScramUserService
+    transactions: TransactionService
+    markers: MarkerWriter
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     """Return the handlers of all Kafka APIs. unsent: the listener's budget for responses."""
-    produce = KafkaProduce(services.produce, services.metadata, services.quotas)
+    produce = KafkaProduce(services.produce, services.metadata, services.quotas, services.transactions)
     racks = Racks(services.config.node_id, services.metadata, services.config.static)
     fetch = KafkaFetch(
         services.fetch, FetchSessions(services.rng, services.clock), services.metadata, racks, services.quotas, unsent
@@ -142,7 +152,7 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
     )
     offsets = KafkaOffsets(services.offsets, services.delete_records, services.partitions)
     topics = KafkaTopics(services.admin)
-    producers = KafkaProducers(services.producer_ids, services.partitions)
+    producers = KafkaProducers(services.producer_ids, services.partitions, services.transactions)
     configs = KafkaConfigs(services.admin, services.config.node_id, _own_config(services))
     leadership = KafkaLeadership(services.admin)
     info = KafkaClusterInfo(services.admin, services.quorum, services.log_dir, services.authorizer)
@@ -150,7 +160,7 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
     quotas = KafkaQuotas(ClientQuotaService(services.admin))
     consumer_describe = KafkaConsumerGroupDescribe(services.groups, services.metadata)
     group_offsets = KafkaGroupOffsets(services.groups, services.metadata)
-    group_admin = KafkaGroupAdmin(services.groups, services.group_location, services.metadata)
+    group_admin = KafkaGroupAdmin(services.groups, services.group_location, services.metadata, services.transactions)
     return dict(
         (
             api(FindCoordinatorRequest, group_admin.find),
@@ -185,8 +195,7 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
             api(AlterUserScramCredentialsRequest, users.alter_users),
             api(SaslHandshakeRequest, sasl_handshake),
             api(SaslAuthenticateRequest, sasl_authenticate),
-            api(ListTransactionsRequest, list_transactions),
-            api(DescribeTransactionsRequest, describe_transactions),
+            *_transaction_apis(services),
             api(DescribeAclsRequest, acls.describe_acls),
             api(DeleteAclsRequest, acls.delete_acls),
             api(CreateAclsRequest, acls.create_acls),
@@ -200,6 +209,19 @@ def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi
             api(DescribeLogDirsRequest, info.describe_log_dirs),
         )
     )
+
+
+def _transaction_apis(services: KafkaServices) -> list[tuple[int, KafkaApi]]:
+    transactions = KafkaTransactions(services.transactions, services.groups, services.markers, services.clock)
+    return [
+        api(AddPartitionsToTxnRequest, transactions.add_partitions),
+        api(AddOffsetsToTxnRequest, transactions.add_offsets),
+        api(TxnOffsetCommitRequest, transactions.commit_offsets),
+        api(EndTxnRequest, transactions.end),
+        api(WriteTxnMarkersRequest, transactions.write_markers),
+        api(ListTransactionsRequest, transactions.list_transactions),
+        api(DescribeTransactionsRequest, transactions.describe_transactions),
+    ]
 
 
 def _own_config(services: KafkaServices) -> Mapping[str, str]:

@@ -1,4 +1,4 @@
-"""Guards of the requests that need a right for the cluster, and of those for producer ids and transactions."""
+"""Guards of the requests that need a right for the cluster, and of that for producer ids."""
 
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
@@ -10,7 +10,7 @@ from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import TRANSACTIONAL_ID
 from ottla.wire.messages import alter_client_quotas as quotas
 from ottla.wire.messages import alter_user_scram_credentials as scram
-from ottla.wire.messages import create_acls, delete_acls, describe_transactions, elect_leaders
+from ottla.wire.messages import create_acls, delete_acls, elect_leaders
 from ottla.wire.messages.alter_partition_reassignments import AlterPartitionReassignmentsResponse
 from ottla.wire.messages.describe_acls import DescribeAclsResponse
 from ottla.wire.messages.describe_client_quotas import DescribeClientQuotasResponse
@@ -20,7 +20,6 @@ from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScra
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from ottla.wire.messages.list_config_resources import ListConfigResourcesResponse
 from ottla.wire.messages.list_partition_reassignments import ListPartitionReassignmentsResponse
-from ottla.wire.messages.list_transactions import ListTransactionsRequest, ListTransactionsResponse
 from ottla.wire.messages.unregister_broker import UnregisterBrokerResponse
 from ottla.wire.schema import Request, Response
 
@@ -96,27 +95,6 @@ async def _init_producer_id(guarded: GuardedRequest, request: InitProducerIdRequ
     return response
 
 
-async def _describe_transactions(
-    guarded: GuardedRequest, request: describe_transactions.DescribeTransactionsRequest
-) -> Response:
-    request.transactional_ids, denied = await guarded.access.split_items(
-        request.transactional_ids, lambda name: (TRANSACTIONAL_ID, name)
-    )
-    response: describe_transactions.DescribeTransactionsResponse = await guarded.pass_on(request)
-    response.transaction_states += await collect_in_pieces(
-        describe_transactions.TransactionState(transactional_id=name, error_code=error.code) for name, error in denied
-    )
-    return response
-
-
-async def _list_transactions(guarded: GuardedRequest, request: ListTransactionsRequest) -> Response:
-    response: ListTransactionsResponse = await guarded.pass_on(request)
-    response.transaction_states = await guarded.access.visible_items(
-        response.transaction_states, lambda each: (TRANSACTIONAL_ID, each.transactional_id)
-    )
-    return response
-
-
 GUARDS: Mapping[str, KafkaGuard] = {
     "AlterPartitionReassignments": _one_error(AlterPartitionReassignmentsResponse),
     "DescribeAcls": _one_error(DescribeAclsResponse),
@@ -133,6 +111,4 @@ GUARDS: Mapping[str, KafkaGuard] = {
     "DeleteAcls": _request_guard(_delete_acls),
     "ElectLeaders": _request_guard(_elect_leaders),
     "InitProducerId": _init_producer_id,
-    "DescribeTransactions": _describe_transactions,
-    "ListTransactions": _list_transactions,
 }

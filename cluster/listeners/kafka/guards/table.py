@@ -19,6 +19,11 @@ CHECKED_PER_PARTITION = ("ListOffsets", "OffsetForLeaderEpoch", "DescribeProduce
 """`ServedPartitions` checks these requests, and Produce and Fetch, each time that it looks up a partition."""
 CHECKED_BY_HANDLER = ("Metadata", "DescribeTopicPartitions")
 """The handlers filter these lists themselves, because they encode topics in advance or return them in pages."""
+CHECKED_BY_SERVICE = (
+    *("AddPartitionsToTxn", "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn"),
+    *("WriteTxnMarkers", "DescribeTransactions", "ListTransactions"),
+)
+"""The services check these requests, once for all listeners."""
 
 
 def request_name(api_key: int) -> str:
@@ -33,7 +38,7 @@ def guarded_apis(apis: Mapping[int, KafkaApi], authorizer: Authorizer, metadata:
     guarded = dict(apis)
     for key, api in apis.items():
         name = request_name(key)
-        if REQUIRED[name].rights and name not in (*CHECKED_PER_PARTITION, *CHECKED_BY_HANDLER):
+        if REQUIRED[name].rights and name not in (*CHECKED_PER_PARTITION, *CHECKED_BY_HANDLER, *CHECKED_BY_SERVICE):
             guarded[key] = KafkaApi(api.request, partial(_guard, GUARDS[name], name, api, authorizer, metadata))
     return guarded if authorizer.enabled else apis
 

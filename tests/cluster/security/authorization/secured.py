@@ -116,7 +116,7 @@ async def secured_node() -> AsyncIterator[SecuredNode]:
     await node.found()
     try:
         await until(lambda: node.node(1).serves, 10, "the node to serve")
-        await node.broker.group_location._offsets.create()
+        await node.broker.group_location.topic._topic.create()
         await node.create("orders", "billing")
         CHANNELS.set(node.channels)
         yield node

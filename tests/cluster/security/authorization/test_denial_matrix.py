@@ -47,10 +47,13 @@ HOSTED = ("Consume", "Pull", "Acknowledge")
 NOT_IN_REQUEST = {
     "InitProducerId": TRANSACTIONAL_ID,
     "FindCoordinator": TRANSACTIONAL_ID,
+    "Produce": TRANSACTIONAL_ID,
+    "DescribeTransactions": TOPIC,
     "ConsumerGroupDescribe": TOPIC,
     "Acknowledge": TOPIC,
 }
-"""Rights that the matrix's requests do not need. Those for the topics of a group have tests of their own."""
+"""Rights that the matrix's requests do not need. Those for the topics of a group, and for transactions, have
+tests of their own."""
 
 
 class Answer(NamedTuple):
@@ -81,6 +84,8 @@ def kafka_message(
         value: Any = None
         if field.item is not None and field.array and field.name != "forgotten_topics_data":
             value = kafka_message(field.item, version, names, kind, topic_id)
+        elif field.name.endswith("transactional_id") and field.nullable_since > version:
+            value = names[TRANSACTIONAL_ID]
         elif field.kind == "string":
             value = text_for(field.name, names, kind)
         elif field.name == "topic_id" and not any(each.name in TOPIC_FIELDS for each in fields):

@@ -1,0 +1,262 @@
+"""The requests to a transaction coordinator, and the transitions that they cause. Pure.
+
+    Empty or Complete -> Ongoing -> PrepareCommit or PrepareAbort -> (markers) -> CompleteCommit or CompleteAbort
+
+A request that raises has changed nothing. Source: KIP-98, KIP-360 and KIP-890.
+"""
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.transactions.coordinator import (
+    FENCING_EPOCH,
+    Decision,
+    TransactionCoordinator,
+    TransactionStep,
+    aborted,
+    bumped,
+)
+from ottla.cluster.transactions.errors import (
+    InvalidProducerIdMappingError,
+    ProducerFencedError,
+    TransactionAbortableError,
+)
+from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, TransactionState
+from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidTransactionStateError
+
+TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPICS_MAX = 10_000, 2000
+"""The limits of one transaction. With them, its state always fits into one batch."""
+
+
+class InitProducer(Struct, frozen=True):
+    """Give a producer its id and epoch, after aborting what is open. current: None for a new producer."""
+
+    key: str
+    timeout_ms: int
+    current: ProducerIdAndEpoch | None = None
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[ProducerIdAndEpoch], now: Timestamps
+    ) -> TransactionStep:
+        """Begin a new epoch. A repeated request of a running producer gets the same one again (KIP-360)."""
+        metadata = coordinator.latest(self.key)
+        if metadata is None:
+            producer = coordinator.new_producer()
+        elif self.current not in (None, metadata.producer, metadata.previous):
+            raise _fenced(self.key, metadata, self.current)
+        elif metadata.state.is_prepared:
+            raise _concurrent(self.key)
+        elif metadata.state is TransactionState.ONGOING:
+            step = coordinator.write(self.key, aborted(metadata, self.current), now)
+            return step.answer(pending_reply, _concurrent(self.key))
+        else:
+            is_repeated = self.current is not None and self.current == metadata.previous
+            producer = metadata.producer if is_repeated else bumped(metadata.producer)
+            if producer.epoch >= FENCING_EPOCH:
+                producer = coordinator.new_producer()
+        metadata = TransactionMetadata(producer, self.timeout_ms, previous=self.current)
+        return coordinator.write(self.key, metadata, now).answer(pending_reply, producer)
+
+
+class AddPartitions(Struct, frozen=True):
+    """Add partitions to a transaction, which the first ones begin. verify_only: refuse those that it lacks instead.
+
+    The answer is an offset of the coordinator's log. The decision on this transaction will have a higher one.
+    """
+
+    key: str
+    producer: ProducerIdAndEpoch
+    partitions: tuple[TopicPartition, ...]
+    verify_only: bool = False
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[int], now: Timestamps
+    ) -> TransactionStep:
+        """Answer once the partitions are committed as part of the transaction."""
+        metadata = _of_producer(coordinator, self.key, self.producer)
+        if metadata.state.is_prepared and not self.verify_only:
+            raise _concurrent(self.key)
+        missing = set(self.partitions)
+        if metadata.state is TransactionState.ONGOING:
+            missing.difference_update(metadata.partitions)
+        if missing and self.verify_only:
+            topic, index = min(missing)
+            raise TransactionAbortableError(
+                f"{topic}-{index} is not part of an ongoing transaction of {self.key!r}: abort, and begin a new one"
+            )
+        step = TransactionStep()
+        if missing:
+            partitions = _within_limits(missing.union(metadata.partitions))
+            ongoing = metadata._replace(state=TransactionState.ONGOING, partitions=partitions, previous=None)
+            step = coordinator.write(self.key, ongoing, now)
+        elif self.partitions and coordinator.committed.get(self.key) is not metadata:
+            # Writing the state again makes the answer wait for the earlier record.
+            step = coordinator.write(self.key, metadata, now)
+        return step.answer(pending_reply, coordinator.applied_offset)
+
+
+class EndTransaction(Struct, frozen=True):
+    """Commit or abort a transaction. The answer is the producer's next epoch, and does not wait for the markers.
+
+    bumps_epoch: every transaction has its own epoch (KIP-890). Otherwise a late request can end a later transaction.
+    """
+
+    key: str
+    producer: ProducerIdAndEpoch
+    commit: bool
+    bumps_epoch: bool
+    receipt: bytes = b""
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[ProducerIdAndEpoch], now: Timestamps
+    ) -> TransactionStep:
+        """Store the decision, or repeat the answer to it."""
+        metadata = coordinator.latest(self.key)
+        if self.bumps_epoch and metadata is not None and metadata.previous == self.producer:
+            if metadata.state is TransactionState.EMPTY or (self.commit and not metadata.state.is_commit):
+                raise _fenced(self.key, metadata, self.producer)
+            return self._repeat(coordinator, metadata, pending_reply, now)
+        metadata = _of_producer(coordinator, self.key, self.producer)
+        if metadata.state is not TransactionState.ONGOING:
+            if not self.bumps_epoch:
+                return self._repeat(coordinator, metadata, pending_reply, now)
+            if self.commit:
+                raise self._wrong_state(metadata)
+            # The producer cannot know whether a failed Produce has begun a transaction, so it may always abort.
+            if metadata.state.is_prepared:
+                raise _concurrent(self.key)
+            metadata = metadata._replace(start_ms=now.wall_ms)
+        state = TransactionState.PREPARE_COMMIT if self.commit else TransactionState.PREPARE_ABORT
+        metadata = metadata._replace(state=state, receipt=self.receipt or metadata.receipt)
+        if self.bumps_epoch:
+            metadata = metadata._replace(producer=bumped(self.producer), previous=self.producer)
+        # After its last epoch the producer needs a new id, which it gets when the markers with the old one are written.
+        answer = metadata.producer if metadata.producer.epoch < FENCING_EPOCH else _concurrent(self.key)
+        return coordinator.write(self.key, metadata, now).answer(pending_reply, answer)
+
+    def _repeat(
+        self,
+        coordinator: TransactionCoordinator,
+        metadata: TransactionMetadata,
+        pending_reply: PendingReply[ProducerIdAndEpoch],
+        now: Timestamps,
+    ) -> TransactionStep:
+        if metadata.state is TransactionState.EMPTY or metadata.state.is_commit != self.commit:
+            raise self._wrong_state(metadata)
+        _require_committed(coordinator, self.key)
+        if metadata.producer.epoch < FENCING_EPOCH:
+            return TransactionStep().answer(pending_reply, metadata.producer)
+        if metadata.state.is_prepared:
+            raise _concurrent(self.key)
+        producer = coordinator.new_producer()
+        return coordinator.write(self.key, metadata._replace(producer=producer), now).answer(pending_reply, producer)
+
+    def _wrong_state(self, metadata: TransactionMetadata) -> InvalidTransactionStateError:
+        return InvalidTransactionStateError(
+            f"transactional id {self.key!r} is in the state {metadata.state.label}, so it has no transaction to "
+            f"{'commit' if self.commit else 'abort'}"
+        )
+
+
+class BeginPublish(Struct, frozen=True):
+    """Begin the transaction of an atomic publish. The answer is an earlier attempt's, unless that has aborted."""
+
+    key: str
+    timeout_ms: int
+    partitions: tuple[TopicPartition, ...]
+    receipt: bytes
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[TransactionMetadata], now: Timestamps
+    ) -> TransactionStep:
+        """Store a new transaction, or find the earlier one."""
+        metadata = coordinator.latest(self.key)
+        if metadata is None or metadata.state is TransactionState.COMPLETE_ABORT:
+            partitions, producer = _within_limits(self.partitions), coordinator.new_publisher()
+            metadata = TransactionMetadata(
+                producer, self.timeout_ms, TransactionState.ONGOING, partitions, receipt=self.receipt
+            )
+            return coordinator.write(self.key, metadata, now).answer(pending_reply, metadata)
+        if metadata.state is TransactionState.PREPARE_ABORT:
+            raise _concurrent(self.key)
+        _require_committed(coordinator, self.key)
+        return TransactionStep().answer(pending_reply, metadata)
+
+
+class CompleteTransaction(Struct, frozen=True):
+    """All markers of a prepared transaction are committed."""
+
+    key: str
+    decision: Decision
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[None], now: Timestamps
+    ) -> TransactionStep:
+        """Complete the transaction."""
+        return coordinator.complete(self.decision, now).answer(pending_reply, None)
+
+
+class ExpireIds(Struct, frozen=True):
+    """Delete some unused ids. The answer is their number."""
+
+    expiration_ms: int
+    key: str = ""
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[int], now: Timestamps
+    ) -> TransactionStep:
+        """Write their tombstones."""
+        step = coordinator.expire_ids(self.expiration_ms, now)
+        return step.answer(pending_reply, len(step.records))
+
+
+def _of_producer(
+    coordinator: TransactionCoordinator, transactional_id: str, producer: ProducerIdAndEpoch
+) -> TransactionMetadata:
+    metadata = coordinator.latest(transactional_id)
+    if metadata is None or metadata.producer.producer_id != producer.producer_id:
+        raise InvalidProducerIdMappingError(
+            f"producer {producer.producer_id} does not have the transactional id {transactional_id!r}, which may have "
+            "expired: create a new producer"
+        )
+    if producer != metadata.producer or producer.epoch == FENCING_EPOCH:
+        raise _fenced(transactional_id, metadata, producer)
+    return metadata
+
+
+def _require_committed(coordinator: TransactionCoordinator, transactional_id: str) -> None:
+    if coordinator.committed.get(transactional_id) is not coordinator.latest(transactional_id):
+        raise _concurrent(transactional_id)
+
+
+def _within_limits(partitions: Iterable[TopicPartition]) -> tuple[TopicPartition, ...]:
+    ordered = tuple(sorted(partitions))
+    topics = len({topic for topic, _ in ordered})
+    if len(ordered) > TRANSACTION_PARTITIONS_MAX or topics > TRANSACTION_TOPICS_MAX:
+        raise TransactionAbortableError(
+            f"a transaction with {len(ordered)} partitions of {topics} topics; the limits are "
+            f"{TRANSACTION_PARTITIONS_MAX} and {TRANSACTION_TOPICS_MAX}: abort, and use smaller transactions"
+        )
+    return ordered
+
+
+def _concurrent(transactional_id: str) -> ConcurrentTransactionsError:
+    return ConcurrentTransactionsError(f"the last transaction of {transactional_id!r} is not complete yet: try again")
+
+
+def _fenced(
+    transactional_id: str, metadata: TransactionMetadata, producer: ProducerIdAndEpoch | None
+) -> ProducerFencedError:
+    if producer == metadata.previous:
+        return ProducerFencedError(
+            f"this transaction of {transactional_id!r} has already ended, for example by its timeout of "
+            f"{metadata.timeout_ms} ms: abort it, and begin a new one"
+        )
+    return ProducerFencedError(
+        f"another producer has the transactional id {transactional_id!r}, in epoch {metadata.producer.epoch}: close "
+        "this one, and give each running producer its own id"
+    )

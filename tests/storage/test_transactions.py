@@ -1,0 +1,244 @@
+"""A log with transactions behaves like a list of records and outcomes, through compaction, truncation and restarts."""
+
+import random
+from typing import NamedTuple
+
+import pytest
+
+from ottla.lab.disk import SimDisk
+from ottla.lab.loop import simulate
+from ottla.records.batch import iter_headers
+from ottla.records.errors import InvalidRecordError
+from ottla.records.record import BatchBuilder
+from ottla.records.stream import decode_batches, end_offset
+from ottla.records.transactions import AbortedBatches, Marker, ProducerIdAndEpoch
+from ottla.storage.indexes import transaction_index
+from ottla.storage.log_append import MarkerAppend, TransactionalAppend
+from ottla.storage.log_config import LogConfig
+from ottla.storage.partition_log import PartitionLog
+from ottla.storage.producers import producer_state
+from ottla.storage.producers.errors import InvalidTransactionStateError, TransactionCoordinatorFencedError
+from tests.seeds import seeds
+from tests.storage.batches import NOW_MS
+
+CONFIG = LogConfig(segment_bytes=400, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0, delete_retention_ms=5)
+KEYS = (b"a", b"b", b"\0\0\0\0", b"\0\0\0\1")
+"""The last two are also the keys of markers."""
+DAY_MS = 86_400_000
+
+
+def new_log(config: LogConfig = CONFIG) -> PartitionLog:
+    return PartitionLog.create(SimDisk(random.Random(0)), "t-0", config, now_ms=NOW_MS)
+
+
+def batch_of(log: PartitionLog, producer_id: int, key: bytes = b"a", *, transactional: bool = True) -> bytes:
+    builder, entry = BatchBuilder(), log.producer(producer_id)
+    builder.append(NOW_MS, key, b"v")
+    sequence = 0 if entry is None else entry.last_sequence + 1
+    return builder.build(producer_id=producer_id, producer_epoch=0, base_sequence=sequence, transactional=transactional)
+
+
+def write(log: PartitionLog, producer_id: int, key: bytes = b"a") -> int:
+    """Append a record, without a transaction if the producer id is -1."""
+    batch = batch_of(log, producer_id, key, transactional=producer_id >= 0)
+    # Sequences start again when a producer expires, so they are not checked.
+    append = batch if producer_id < 0 else TransactionalAppend(batch, ProducerIdAndEpoch(producer_id, 0), True)
+    return log.append_as_leader(append, 0, NOW_MS).base_offset
+
+
+def end(log: PartitionLog, producer_id: int, *, commit: bool, decision: int | None = None, epoch: int = 0) -> int:
+    marker = Marker(ProducerIdAndEpoch(producer_id, 0), commit, epoch)
+    return log.append_as_leader(MarkerAppend(marker, decision), 0, NOW_MS).base_offset
+
+
+def reads(log: PartitionLog, end: int, max_bytes: int = 1 << 20) -> list[tuple[int, memoryview]]:
+    offset, parts = log.log_start_offset, []
+    while offset < end:
+        parts.append((offset, log.read(offset, max_bytes, end_offset=end)))
+        if not len(parts[-1][1]):
+            return parts[:-1]
+        offset = end_offset(parts[-1][1])
+    return parts
+
+
+def read_committed(log: PartitionLog, max_bytes: int = 1 << 20) -> dict[int, bytes | None]:
+    keys = {}
+    for offset, batches in reads(log, log.last_stable_offset(log.log_end_offset), max_bytes):
+        aborted = log.aborted_transactions(offset, end_offset(batches))
+        assert aborted == sorted(aborted, key=lambda transaction: transaction.first_offset)
+        remaining = AbortedBatches(aborted).removed_from(batches, 100)
+        assert end_offset(remaining) == end_offset(batches)
+        keys |= {record.offset: record.key for record in decode_batches(remaining)}
+    return keys
+
+
+class Entry(NamedTuple):
+    """A record with its key, or a marker with its outcome."""
+
+    producer_id: int
+    content: bytes | bool
+
+
+class Model:
+    def __init__(self, seed: int) -> None:
+        self.rng = random.Random(seed)
+        self.log = new_log()
+        self.entries: list[Entry] = []
+        self.committed_end = 0
+        """Compaction has seen this high watermark, so nothing below it is truncated."""
+        self.now_ms = NOW_MS
+
+    async def step(self) -> None:
+        rng, log = self.rng, self.log
+        action = rng.choices(
+            ("write", "end", "compact", "truncate", "restart", "copy", "delete"), (12, 9, 2, 1, 1, 0.3, 0.2)
+        )[0]
+        if action == "write":
+            key = rng.choice(KEYS)
+            self.entries.append(Entry(rng.randrange(-1, 3), key))
+            write(log, self.entries[-1].producer_id, key)
+        elif action == "end":
+            commit = rng.random() < 0.5
+            self.entries.append(Entry(rng.randrange(3), commit))
+            end(log, self.entries[-1].producer_id, commit=commit)
+        elif action == "compact":
+            self.committed_end = log.log_end_offset
+            self.now_ms += rng.choice((10, DAY_MS))
+            log.expire_producers(self.now_ms)
+            await log.checkpoint()
+            await log.checkpoint()
+            await log.compact(high_watermark=self.committed_end, now_ms=self.now_ms)
+        elif action == "truncate":
+            log.truncate_to(rng.randint(self.committed_end, log.log_end_offset))
+            del self.entries[log.log_end_offset :]
+        elif action == "restart":
+            await self._restart()
+        elif action == "copy":
+            self.log = new_log()
+            self.log.truncate_fully_and_start_at(log.log_start_offset, log.producers_before(log.log_start_offset))
+            for _, batches in reads(log, log.log_end_offset):
+                self.log.append_as_follower(batches)
+            self.committed_end = log.log_end_offset
+            await self.log.checkpoint()
+        else:
+            log.advance_log_start(rng.randint(0, self.committed_end))
+            await log.checkpoint()
+            await log.delete_expired(0, self.committed_end)
+
+    async def _restart(self) -> None:
+        disk, clean = self.log.disk, self.rng.random() < 0.5
+        await self.log.close_log(clean=clean)
+        for name in disk.list("t-0"):
+            if name.endswith(("index", "snapshot")) and self.rng.random() < 0.2:
+                await disk.remove(f"t-0/{name}")
+        self.log = PartitionLog.open(disk, "t-0", CONFIG, clean=clean, now_ms=NOW_MS)
+
+    def check(self) -> None:
+        pending: dict[int, dict[int, bytes]] = {-1: {}}
+        committed, start = pending[-1], self.log.log_start_offset
+        for offset, (producer_id, content) in enumerate(self.entries):
+            if isinstance(content, bytes):
+                pending.setdefault(producer_id, {})[offset] = content
+            elif (records := pending.pop(producer_id, {})) and content:
+                committed |= records
+        del pending[-1]
+        undecided = [*(offset for records in pending.values() for offset in records), len(self.entries)]
+        stable = self.log.last_stable_offset(len(self.entries))
+        # A replica need not know of an open transaction's deleted records.
+        assert max(start, min(undecided)) <= stable <= min(offset for offset in undecided if offset >= start)
+        expected = {offset: committed[offset] for offset in sorted(committed) if start <= offset < stable}
+        latest = {key: offset for offset, key in expected.items()}
+        needed = {offset for offset, key in expected.items() if offset >= self.committed_end or latest[key] == offset}
+        assert needed <= read_committed(self.log, self.rng.choice((1, 200, 1000))).keys() <= expected.keys()
+
+
+@pytest.mark.parametrize("seed", seeds(100))
+def test_readers_get_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
+    """T10."""
+
+    async def run() -> None:
+        model = Model(seed)
+        for _ in range(250):
+            await model.step()
+            model.check()
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("all_in_sync", [True, False])
+def test_compaction_removes_aborted_records_and_later_the_markers_that_all_replicas_have(all_in_sync: bool) -> None:
+    async def run() -> list[int]:
+        log = new_log()
+        for commit in (True, False, False):
+            write(log, 1)
+            end(log, 1, commit=commit)
+        for round_number in range(3):
+            for _ in range(6):
+                write(log, -1, b"other")
+            await log.checkpoint()
+            await log.compact(
+                high_watermark=log.log_end_offset, now_ms=NOW_MS + 10 * round_number, all_in_sync=all_in_sync
+            )
+        return [
+            header.base_offset
+            for _, batches in reads(log, 6)
+            for _, header in iter_headers(batches)
+            if header.records_count
+        ]
+
+    assert simulate(run()) == ([0, 1, 5] if all_in_sync else [0, 1, 3, 5])
+
+
+def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark() -> None:
+    log = new_log()
+    write(log, -1)
+    write(log, 1)
+    write(log, 2)
+    end(log, 1, commit=True)
+    assert [log.last_stable_offset(high_watermark) for high_watermark in range(5)] == [0, 1, 1, 1, 2]
+
+
+def test_a_repeated_marker_does_not_end_the_next_transaction_of_the_same_epoch() -> None:
+    """T1, T5."""
+    log = new_log()
+    write(log, 1)
+    first = end(log, 1, commit=True, decision=10, epoch=3)
+    second = write(log, 1)
+    assert end(log, 1, commit=True, decision=10, epoch=3) == first
+    with pytest.raises(TransactionCoordinatorFencedError):
+        end(log, 1, commit=True, decision=10, epoch=2)
+    assert log.open_transactions == {1: second}
+
+
+def test_a_producer_with_an_open_transaction_is_never_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(producer_state, "PRODUCERS_MAX", 3)
+    log = new_log()
+    write(log, 1)
+    for producer_id in range(2, 9):
+        end(log, producer_id, commit=True)
+    log.expire_producers(NOW_MS + 9 * DAY_MS)
+    assert [producer_id for producer_id, _ in log.active_producers()] == [1]
+
+
+def test_only_the_verified_producers_transactional_batches_are_appended() -> None:
+    log = new_log()
+    write(log, 1)
+    with pytest.raises(InvalidTransactionStateError):
+        log.append_as_leader(batch_of(log, 1, transactional=False), 0, NOW_MS)
+    with pytest.raises(InvalidRecordError, match="one producer"):
+        log.append_as_leader(
+            TransactionalAppend(batch_of(log, 1) + batch_of(log, 2), ProducerIdAndEpoch(1, 0)), 0, NOW_MS
+        )
+    assert log.log_end_offset == 1
+
+
+def test_the_aborted_ranges_in_memory_do_not_grow_with_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(transaction_index, "ENTRIES_MAX", 10)
+    log = new_log(LogConfig())
+    for _ in range(100):
+        write(log, 1)
+        end(log, 1, commit=False)
+    for _ in range(2):
+        simulate(log.checkpoint())
+    assert read_committed(log, 1) == {}
+    assert sum(len(segment._transactions.aborted) for segment in log.segments if segment._transactions) < 10
