@@ -116,3 +116,10 @@ class InvalidGroupRequestError(CoordinatorError):
     """The fields of a request are inconsistent."""
 
     code = ErrorCode.INVALID_REQUEST
+
+
+class UnstableOffsetCommitError(CoordinatorError):
+    """An open transaction may still change a committed offset."""
+
+    code = ErrorCode.UNSTABLE_OFFSET_COMMIT
+    retriable = True

@@ -316,10 +316,11 @@ def grpc_services(
     errors = PartitionErrors(broker.metadata, listener)
     log_service = GrpcLog(
         listener,
-        GrpcProduce(broker.produce, errors, broker.clock, requests, memory),
+        GrpcProduce(broker.produce, broker.transactions, errors, broker.clock, requests, memory),
         GrpcFetch(broker.fetch, errors, memory_limit()),
         broker.offsets,
         broker.producer_ids,
+        broker.transactions,
         errors,
     )
     admin = GrpcAdmin(
@@ -333,7 +334,7 @@ def grpc_services(
         broker.acls,
         broker.users,
     )
-    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.metadata)
+    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.metadata)
     messaging = GrpcMessaging(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),

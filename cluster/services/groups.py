@@ -4,7 +4,7 @@ Requests and responses are those of the Kafka protocol, because the state of a g
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, NoReturn
@@ -22,6 +22,7 @@ from ottla.cluster.groups.errors import (
     GroupSubscribedToTopicError,
     InvalidGroupIdError,
     OffsetMetadataTooLargeError,
+    UnstableOffsetCommitError,
 )
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
@@ -70,6 +71,15 @@ A_PART = 500
 NO_OFFSET = CommittedOffset(-1, -1, "", -1)
 UNSTABLE_OFFSET = CommittedOffset(-1, -1, "", -2)
 """Stands for an offset that an open transaction may still change: the client must ask again."""
+
+
+def check_stable(group_id: str, offsets: Mapping[OffsetPartition, CommittedOffset]) -> None:
+    """Raise UnstableOffsetCommitError for a response that has no error for each partition."""
+    for (topic, partition), offset in offsets.items():
+        if offset is UNSTABLE_OFFSET:
+            raise UnstableOffsetCommitError(
+                f"an open transaction has an offset of group {group_id} for {topic}-{partition}: try again"
+            )
 
 
 class TransactionalCommit(NamedTuple):

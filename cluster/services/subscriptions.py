@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
+from ottla.cluster.services.fetch import FROM_LEADER, FetchClient, Fetched, FetchPosition, FetchService
 from ottla.errors import OttlaError
 
 
@@ -100,7 +100,7 @@ class FetchSubscriptions:
             self.drop(*key)
         self._wake = _do_nothing
 
-    def take_update(self, max_bytes: int) -> PartitionUpdate | None:
+    def take_update(self, max_bytes: int, reader: FetchClient = FROM_LEADER) -> PartitionUpdate | None:
         """Return the data of the next ready partition, at least one batch; None if there is nothing new."""
         key = next(iter(self._ready))
         del self._ready[key]
@@ -108,7 +108,7 @@ class FetchSubscriptions:
         asked = cursor.request
         # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
         self._listen(cursor)
-        result = self._handler.read(self._caller, asked, max_bytes)
+        result = self._handler.read(self._caller, asked, max_bytes, reader=reader)
         if result.error is not None:
             self._end(*key)
         elif len(result.batches):

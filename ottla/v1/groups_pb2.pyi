@@ -24,16 +24,22 @@ class FindCoordinatorRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_IDS_FIELD_NUMBER: _builtins.int
+    TRANSACTIONAL_IDS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def group_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def transactional_ids(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """A node of release 0.1.0 has no transactions, and returns no result for these."""
+
     def __init__(
         self,
         *,
         group_ids: _abc.Iterable[_builtins.str] | None = ...,
+        transactional_ids: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_ids", b"group_ids"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["group_ids", b"group_ids", "transactional_ids", b"transactional_ids"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -48,12 +54,15 @@ class FoundCoordinator(_message.Message):
     NODE_ID_FIELD_NUMBER: _builtins.int
     HOST_FIELD_NUMBER: _builtins.int
     PORT_FIELD_NUMBER: _builtins.int
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     node_id: _builtins.int
     """-1 if `error` is set."""
     host: _builtins.str
     """The address that the node advertises for the listener on which this request arrived."""
     port: _builtins.int
+    transactional_id: _builtins.str
+    """Set instead of group_id."""
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     def __init__(
@@ -64,10 +73,11 @@ class FoundCoordinator(_message.Message):
         node_id: _builtins.int = ...,
         host: _builtins.str = ...,
         port: _builtins.int = ...,
+        transactional_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "group_id", b"group_id", "host", b"host", "node_id", b"node_id", "port", b"port"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "group_id", b"group_id", "host", b"host", "node_id", b"node_id", "port", b"port", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -418,6 +428,7 @@ class CommitOffsetsRequest(_message.Message):
     MEMBER_ID_FIELD_NUMBER: _builtins.int
     GROUP_INSTANCE_ID_FIELD_NUMBER: _builtins.int
     OFFSETS_FIELD_NUMBER: _builtins.int
+    PRODUCER_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     member_epoch: _builtins.int
     """The member's epoch. Absent if the group has no members and is used only to store offsets. After STALE_MEMBER_EPOCH,
@@ -427,6 +438,10 @@ class CommitOffsetsRequest(_message.Message):
     group_instance_id: _builtins.str
     @_builtins.property
     def offsets(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetToCommit]: ...
+    @_builtins.property
+    def producer(self) -> _common_pb2.TransactionalProducer:
+        """Adds the offsets to this producer's transaction. A stale member epoch then gets ILLEGAL_GENERATION."""
+
     def __init__(
         self,
         *,
@@ -435,10 +450,11 @@ class CommitOffsetsRequest(_message.Message):
         member_id: _builtins.str = ...,
         group_instance_id: _builtins.str | None = ...,
         offsets: _abc.Iterable[Global___OffsetToCommit] | None = ...,
+        producer: _common_pb2.TransactionalProducer | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "producer", b"producer"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id", "_member_epoch", b"_member_epoch", "group_id", b"group_id", "group_instance_id", b"group_instance_id", "member_epoch", b"member_epoch", "member_id", b"member_id", "offsets", b"offsets", "producer", b"producer"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__group_instance_id: _TypeAlias = _typing.Literal["group_instance_id"]  # noqa: Y015
     _WhichOneofArgType__group_instance_id: _TypeAlias = _typing.Literal["_group_instance_id", b"_group_instance_id"]  # noqa: Y015
@@ -504,9 +520,12 @@ class FetchOffsetsRequest(_message.Message):
     GROUP_ID_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     ALL_FIELD_NUMBER: _builtins.int
+    REQUIRE_STABLE_FIELD_NUMBER: _builtins.int
     group_id: _builtins.str
     all: _builtins.bool
     """Return all offsets of the group."""
+    require_stable: _builtins.bool
+    """Fail with UNSTABLE_OFFSET_COMMIT while an open transaction has one of these offsets. Consumers set it and retry."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[_common_pb2.TopicPartition]:
         """Ignored when `all` is set."""
@@ -517,10 +536,11 @@ class FetchOffsetsRequest(_message.Message):
         group_id: _builtins.str = ...,
         partitions: _abc.Iterable[_common_pb2.TopicPartition] | None = ...,
         all: _builtins.bool = ...,
+        require_stable: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "group_id", b"group_id", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["all", b"all", "group_id", b"group_id", "partitions", b"partitions", "require_stable", b"require_stable"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

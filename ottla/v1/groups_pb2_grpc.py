@@ -98,7 +98,7 @@ class GroupServiceServicer(object):
     """
 
     def FindCoordinator(self, request, context):
-        """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets.
+        """Find the nodes that coordinate groups or transactions. The first call creates their internal topic.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -38,7 +38,7 @@ class GroupServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> GroupServiceAsyncStub: ...
     FindCoordinator: _grpc.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorRequest, _groups_pb2.FindCoordinatorResponse]
-    """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
+    """Find the nodes that coordinate groups or transactions. The first call creates their internal topic."""
     ConsumerGroupHeartbeat: _grpc.UnaryUnaryMultiCallable[_groups_pb2.ConsumerGroupHeartbeatRequest, _groups_pb2.ConsumerGroupHeartbeatResponse]
     """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
     response its full assignment.
@@ -71,7 +71,7 @@ class GroupServiceAsyncStub(GroupServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     FindCoordinator: _aio.UnaryUnaryMultiCallable[_groups_pb2.FindCoordinatorRequest, _groups_pb2.FindCoordinatorResponse]  # type: ignore[assignment]
-    """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
+    """Find the nodes that coordinate groups or transactions. The first call creates their internal topic."""
     ConsumerGroupHeartbeat: _aio.UnaryUnaryMultiCallable[_groups_pb2.ConsumerGroupHeartbeatRequest, _groups_pb2.ConsumerGroupHeartbeatResponse]  # type: ignore[assignment]
     """Join a group, stay in it, release partitions, or leave. Each request contains the member's full state, and each
     response its full assignment.
@@ -107,7 +107,7 @@ class GroupServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _groups_pb2.FindCoordinatorRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_groups_pb2.FindCoordinatorResponse, _abc.Awaitable[_groups_pb2.FindCoordinatorResponse]]:
-        """Find the nodes that coordinate groups. The first call creates the topic __consumer_offsets."""
+        """Find the nodes that coordinate groups or transactions. The first call creates their internal topic."""
 
     @_abc_1.abstractmethod
     def ConsumerGroupHeartbeat(

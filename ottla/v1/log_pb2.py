@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from ottla.v1 import common_pb2 as ottla_dot_v1_dot_common__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12ottla/v1/log.proto\x12\x08ottla.v1\x1a\x15ottla/v1/common.proto\"3\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"\xaf\x01\n\x06Record\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x02 \x01(\x03\x12\x10\n\x03key\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12!\n\x07headers\x18\x05 \x03(\x0b\x32\x10.ottla.v1.Header\x12\x10\n\x08key_text\x18\x06 \x01(\t\x12\x12\n\nvalue_text\x18\x07 \x01(\tB\x06\n\x04_keyB\x08\n\x06_value\"V\n\x10ProducerSequence\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\"\x96\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12!\n\x07records\x18\x04 \x03(\x0b\x32\x10.ottla.v1.Record\x12,\n\x08sequence\x18\x05 \x01(\x0b\x32\x1a.ottla.v1.ProducerSequence\"r\n\x0eProduceRequest\x12\x1c\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x0e.ottla.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.ottla.v1.PartitionProduce\"\xa0\x01\n\x11PartitionProduced\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\"B\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.ottla.v1.PartitionProduced\"Y\n\x14StreamProduceRequest\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12)\n\x07request\x18\x02 \x01(\x0b\x32\x18.ottla.v1.ProduceRequest\"\\\n\x15StreamProduceResponse\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12+\n\x08response\x18\x02 \x01(\x0b\x32\x19.ottla.v1.ProduceResponse\"\x9a\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x17\n\x0fsubscription_id\x18\x06 \x01(\x03\x42\x0f\n\r_leader_epoch\"\x9b\x01\n\x0c\x46\x65tchRequest\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12\x13\n\x0bmax_wait_ms\x18\x02 \x01(\x05\x12\x11\n\tmin_bytes\x18\x03 \x01(\x05\x12\x11\n\tmax_bytes\x18\x04 \x01(\x05\x12\"\n\x04\x66orm\x18\x05 \x01(\x0e\x32\x14.ottla.v1.RecordForm\"\xe8\x01\n\x10PartitionFetched\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x16\n\x0ehigh_watermark\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12!\n\x07records\x18\x07 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x13\n\x0bnext_offset\x18\x08 \x01(\x03\x12\x17\n\x0fsubscription_id\x18\t \x01(\x03\"?\n\rFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\"\xbd\x01\n\x12StreamFetchRequest\x12+\n\tsubscribe\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12-\n\x0bunsubscribe\x18\x02 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\x12\x14\n\x0c\x63redit_bytes\x18\x03 \x01(\x03\x12\"\n\x04\x66orm\x18\x04 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\"a\n\x13StreamFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\x12\x1a\n\x12\x63redit_spent_bytes\x18\x02 \x01(\x03\"i\n\x0bOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\"\n\x04spec\x18\x03 \x01(\x0e\x32\x14.ottla.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\"\x8b\x01\n\x0bOffsetFound\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\"<\n\x12ListOffsetsRequest\x12&\n\x07queries\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetQuery\"=\n\x13ListOffsetsResponse\x12&\n\x07offsets\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetFound\"\x17\n\x15InitProducerIdRequest\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*@\n\nRecordForm\x12\x1b\n\x17RECORD_FORM_UNSPECIFIED\x10\x00\x12\x15\n\x11RECORD_FORM_PLAIN\x10\x01*z\n\nOffsetSpec\x12\x1b\n\x17OFFSET_SPEC_UNSPECIFIED\x10\x00\x12\x18\n\x14OFFSET_SPEC_EARLIEST\x10\x01\x12\x16\n\x12OFFSET_SPEC_LATEST\x10\x02\x12\x1d\n\x19OFFSET_SPEC_MAX_TIMESTAMP\x10\x03\x32\xcd\x03\n\nLogService\x12>\n\x07Produce\x12\x18.ottla.v1.ProduceRequest\x1a\x19.ottla.v1.ProduceResponse\x12T\n\rStreamProduce\x12\x1e.ottla.v1.StreamProduceRequest\x1a\x1f.ottla.v1.StreamProduceResponse(\x01\x30\x01\x12\x38\n\x05\x46\x65tch\x12\x16.ottla.v1.FetchRequest\x1a\x17.ottla.v1.FetchResponse\x12N\n\x0bStreamFetch\x12\x1c.ottla.v1.StreamFetchRequest\x1a\x1d.ottla.v1.StreamFetchResponse(\x01\x30\x01\x12J\n\x0bListOffsets\x12\x1c.ottla.v1.ListOffsetsRequest\x1a\x1d.ottla.v1.ListOffsetsResponse\x12S\n\x0eInitProducerId\x12\x1f.ottla.v1.InitProducerIdRequest\x1a .ottla.v1.InitProducerIdResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x12ottla/v1/log.proto\x12\x08ottla.v1\x1a\x15ottla/v1/common.proto\"3\n\x06Header\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\x12\n\x05value\x18\x02 \x01(\x0cH\x00\x88\x01\x01\x42\x08\n\x06_value\"\xaf\x01\n\x06Record\x12\x0e\n\x06offset\x18\x01 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x02 \x01(\x03\x12\x10\n\x03key\x18\x03 \x01(\x0cH\x00\x88\x01\x01\x12\x12\n\x05value\x18\x04 \x01(\x0cH\x01\x88\x01\x01\x12!\n\x07headers\x18\x05 \x03(\x0b\x32\x10.ottla.v1.Header\x12\x10\n\x08key_text\x18\x06 \x01(\t\x12\x12\n\nvalue_text\x18\x07 \x01(\tB\x06\n\x04_keyB\x08\n\x06_value\"V\n\x10ProducerSequence\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\x12\x15\n\rbase_sequence\x18\x03 \x01(\x05\"\x96\x01\n\x10PartitionProduce\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0f\n\x07\x62\x61tches\x18\x03 \x01(\x0c\x12!\n\x07records\x18\x04 \x03(\x0b\x32\x10.ottla.v1.Record\x12,\n\x08sequence\x18\x05 \x01(\x0b\x32\x1a.ottla.v1.ProducerSequence\"\x8c\x01\n\x0eProduceRequest\x12\x1c\n\x04\x61\x63ks\x18\x01 \x01(\x0e\x32\x0e.ottla.v1.Acks\x12\x12\n\ntimeout_ms\x18\x02 \x01(\x05\x12.\n\npartitions\x18\x03 \x03(\x0b\x32\x1a.ottla.v1.PartitionProduce\x12\x18\n\x10transactional_id\x18\x04 \x01(\t\"\xa0\x01\n\x11PartitionProduced\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x13\n\x0b\x62\x61se_offset\x18\x04 \x01(\x03\x12\x1a\n\x12log_append_time_ms\x18\x05 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x06 \x01(\x03\"B\n\x0fProduceResponse\x12/\n\npartitions\x18\x01 \x03(\x0b\x32\x1b.ottla.v1.PartitionProduced\"Y\n\x14StreamProduceRequest\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12)\n\x07request\x18\x02 \x01(\x0b\x32\x18.ottla.v1.ProduceRequest\"\\\n\x15StreamProduceResponse\x12\x16\n\x0e\x63orrelation_id\x18\x01 \x01(\x03\x12+\n\x08response\x18\x02 \x01(\x0b\x32\x19.ottla.v1.ProduceResponse\"T\n\x12\x41\x62ortedTransaction\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x14\n\x0c\x66irst_offset\x18\x02 \x01(\x03\x12\x13\n\x0blast_offset\x18\x03 \x01(\x03\"\x9a\x01\n\x0e\x46\x65tchPartition\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x0e\n\x06offset\x18\x03 \x01(\x03\x12\x19\n\x0cleader_epoch\x18\x04 \x01(\x05H\x00\x88\x01\x01\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x17\n\x0fsubscription_id\x18\x06 \x01(\x03\x42\x0f\n\r_leader_epoch\"\xce\x01\n\x0c\x46\x65tchRequest\x12,\n\npartitions\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12\x13\n\x0bmax_wait_ms\x18\x02 \x01(\x05\x12\x11\n\tmin_bytes\x18\x03 \x01(\x05\x12\x11\n\tmax_bytes\x18\x04 \x01(\x05\x12\"\n\x04\x66orm\x18\x05 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"\xdc\x02\n\x10PartitionFetched\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x16\n\x0ehigh_watermark\x18\x04 \x01(\x03\x12\x18\n\x10log_start_offset\x18\x05 \x01(\x03\x12\x0f\n\x07\x62\x61tches\x18\x06 \x01(\x0c\x12!\n\x07records\x18\x07 \x03(\x0b\x32\x10.ottla.v1.Record\x12\x13\n\x0bnext_offset\x18\x08 \x01(\x03\x12\x17\n\x0fsubscription_id\x18\t \x01(\x03\x12\x1f\n\x12last_stable_offset\x18\n \x01(\x03H\x00\x88\x01\x01\x12:\n\x14\x61\x62orted_transactions\x18\x0b \x03(\x0b\x32\x1c.ottla.v1.AbortedTransactionB\x15\n\x13_last_stable_offset\"?\n\rFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\"\xf0\x01\n\x12StreamFetchRequest\x12+\n\tsubscribe\x18\x01 \x03(\x0b\x32\x18.ottla.v1.FetchPartition\x12-\n\x0bunsubscribe\x18\x02 \x03(\x0b\x32\x18.ottla.v1.TopicPartition\x12\x14\n\x0c\x63redit_bytes\x18\x03 \x01(\x03\x12\"\n\x04\x66orm\x18\x04 \x01(\x0e\x32\x14.ottla.v1.RecordForm\x12\x11\n\tmax_bytes\x18\x05 \x01(\x05\x12\x31\n\x0fisolation_level\x18\x06 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"a\n\x13StreamFetchResponse\x12.\n\npartitions\x18\x01 \x03(\x0b\x32\x1a.ottla.v1.PartitionFetched\x12\x1a\n\x12\x63redit_spent_bytes\x18\x02 \x01(\x03\"i\n\x0bOffsetQuery\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\"\n\x04spec\x18\x03 \x01(\x0e\x32\x14.ottla.v1.OffsetSpec\x12\x14\n\x0ctimestamp_ms\x18\x04 \x01(\x03\"\x8b\x01\n\x0bOffsetFound\x12\r\n\x05topic\x18\x01 \x01(\t\x12\x11\n\tpartition\x18\x02 \x01(\x05\x12\x1e\n\x05\x65rror\x18\x03 \x01(\x0b\x32\x0f.ottla.v1.Error\x12\x0e\n\x06offset\x18\x04 \x01(\x03\x12\x14\n\x0ctimestamp_ms\x18\x05 \x01(\x03\x12\x14\n\x0cleader_epoch\x18\x06 \x01(\x05\"o\n\x12ListOffsetsRequest\x12&\n\x07queries\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetQuery\x12\x31\n\x0fisolation_level\x18\x02 \x01(\x0e\x32\x18.ottla.v1.IsolationLevel\"=\n\x13ListOffsetsResponse\x12&\n\x07offsets\x18\x01 \x03(\x0b\x32\x15.ottla.v1.OffsetFound\"Q\n\x15InitProducerIdRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x1e\n\x16transaction_timeout_ms\x18\x02 \x01(\x05\"E\n\x16InitProducerIdResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05\"Z\n\x15\x45ndTransactionRequest\x12\x31\n\x08producer\x18\x01 \x01(\x0b\x32\x1f.ottla.v1.TransactionalProducer\x12\x0e\n\x06\x63ommit\x18\x02 \x01(\x08\"E\n\x16\x45ndTransactionResponse\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x03\x12\x16\n\x0eproducer_epoch\x18\x02 \x01(\x05*J\n\x04\x41\x63ks\x12\x14\n\x10\x41\x43KS_UNSPECIFIED\x10\x00\x12\r\n\tACKS_NONE\x10\x01\x12\x0f\n\x0b\x41\x43KS_LEADER\x10\x02\x12\x0c\n\x08\x41\x43KS_ALL\x10\x03*@\n\nRecordForm\x12\x1b\n\x17RECORD_FORM_UNSPECIFIED\x10\x00\x12\x15\n\x11RECORD_FORM_PLAIN\x10\x01*{\n\x0eIsolationLevel\x12\x1f\n\x1bISOLATION_LEVEL_UNSPECIFIED\x10\x00\x12\"\n\x1eISOLATION_LEVEL_READ_COMMITTED\x10\x01\x12$\n ISOLATION_LEVEL_READ_UNCOMMITTED\x10\x02*z\n\nOffsetSpec\x12\x1b\n\x17OFFSET_SPEC_UNSPECIFIED\x10\x00\x12\x18\n\x14OFFSET_SPEC_EARLIEST\x10\x01\x12\x16\n\x12OFFSET_SPEC_LATEST\x10\x02\x12\x1d\n\x19OFFSET_SPEC_MAX_TIMESTAMP\x10\x03\x32\xa2\x04\n\nLogService\x12>\n\x07Produce\x12\x18.ottla.v1.ProduceRequest\x1a\x19.ottla.v1.ProduceResponse\x12T\n\rStreamProduce\x12\x1e.ottla.v1.StreamProduceRequest\x1a\x1f.ottla.v1.StreamProduceResponse(\x01\x30\x01\x12\x38\n\x05\x46\x65tch\x12\x16.ottla.v1.FetchRequest\x1a\x17.ottla.v1.FetchResponse\x12N\n\x0bStreamFetch\x12\x1c.ottla.v1.StreamFetchRequest\x1a\x1d.ottla.v1.StreamFetchResponse(\x01\x30\x01\x12J\n\x0bListOffsets\x12\x1c.ottla.v1.ListOffsetsRequest\x1a\x1d.ottla.v1.ListOffsetsResponse\x12S\n\x0eInitProducerId\x12\x1f.ottla.v1.InitProducerIdRequest\x1a .ottla.v1.InitProducerIdResponse\x12S\n\x0e\x45ndTransaction\x12\x1f.ottla.v1.EndTransactionRequest\x1a .ottla.v1.EndTransactionResponseB0\n\x0c\x64\x65v.ottla.v1P\x01Z\x1eottla.dev/gen/ottla/v1;ottlav1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,12 +33,14 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'ottla.v1.log_pb2', _globals
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\014dev.ottla.v1P\001Z\036ottla.dev/gen/ottla/v1;ottlav1'
-  _globals['_ACKS']._serialized_start=2435
-  _globals['_ACKS']._serialized_end=2509
-  _globals['_RECORDFORM']._serialized_start=2511
-  _globals['_RECORDFORM']._serialized_end=2575
-  _globals['_OFFSETSPEC']._serialized_start=2577
-  _globals['_OFFSETSPEC']._serialized_end=2699
+  _globals['_ACKS']._serialized_start=3038
+  _globals['_ACKS']._serialized_end=3112
+  _globals['_RECORDFORM']._serialized_start=3114
+  _globals['_RECORDFORM']._serialized_end=3178
+  _globals['_ISOLATIONLEVEL']._serialized_start=3180
+  _globals['_ISOLATIONLEVEL']._serialized_end=3303
+  _globals['_OFFSETSPEC']._serialized_start=3305
+  _globals['_OFFSETSPEC']._serialized_end=3427
   _globals['_HEADER']._serialized_start=55
   _globals['_HEADER']._serialized_end=106
   _globals['_RECORD']._serialized_start=109
@@ -47,40 +49,46 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PRODUCERSEQUENCE']._serialized_end=372
   _globals['_PARTITIONPRODUCE']._serialized_start=375
   _globals['_PARTITIONPRODUCE']._serialized_end=525
-  _globals['_PRODUCEREQUEST']._serialized_start=527
-  _globals['_PRODUCEREQUEST']._serialized_end=641
-  _globals['_PARTITIONPRODUCED']._serialized_start=644
-  _globals['_PARTITIONPRODUCED']._serialized_end=804
-  _globals['_PRODUCERESPONSE']._serialized_start=806
-  _globals['_PRODUCERESPONSE']._serialized_end=872
-  _globals['_STREAMPRODUCEREQUEST']._serialized_start=874
-  _globals['_STREAMPRODUCEREQUEST']._serialized_end=963
-  _globals['_STREAMPRODUCERESPONSE']._serialized_start=965
-  _globals['_STREAMPRODUCERESPONSE']._serialized_end=1057
-  _globals['_FETCHPARTITION']._serialized_start=1060
-  _globals['_FETCHPARTITION']._serialized_end=1214
-  _globals['_FETCHREQUEST']._serialized_start=1217
-  _globals['_FETCHREQUEST']._serialized_end=1372
-  _globals['_PARTITIONFETCHED']._serialized_start=1375
-  _globals['_PARTITIONFETCHED']._serialized_end=1607
-  _globals['_FETCHRESPONSE']._serialized_start=1609
-  _globals['_FETCHRESPONSE']._serialized_end=1672
-  _globals['_STREAMFETCHREQUEST']._serialized_start=1675
-  _globals['_STREAMFETCHREQUEST']._serialized_end=1864
-  _globals['_STREAMFETCHRESPONSE']._serialized_start=1866
-  _globals['_STREAMFETCHRESPONSE']._serialized_end=1963
-  _globals['_OFFSETQUERY']._serialized_start=1965
-  _globals['_OFFSETQUERY']._serialized_end=2070
-  _globals['_OFFSETFOUND']._serialized_start=2073
-  _globals['_OFFSETFOUND']._serialized_end=2212
-  _globals['_LISTOFFSETSREQUEST']._serialized_start=2214
-  _globals['_LISTOFFSETSREQUEST']._serialized_end=2274
-  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2276
-  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2337
-  _globals['_INITPRODUCERIDREQUEST']._serialized_start=2339
-  _globals['_INITPRODUCERIDREQUEST']._serialized_end=2362
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=2364
-  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=2433
-  _globals['_LOGSERVICE']._serialized_start=2702
-  _globals['_LOGSERVICE']._serialized_end=3163
+  _globals['_PRODUCEREQUEST']._serialized_start=528
+  _globals['_PRODUCEREQUEST']._serialized_end=668
+  _globals['_PARTITIONPRODUCED']._serialized_start=671
+  _globals['_PARTITIONPRODUCED']._serialized_end=831
+  _globals['_PRODUCERESPONSE']._serialized_start=833
+  _globals['_PRODUCERESPONSE']._serialized_end=899
+  _globals['_STREAMPRODUCEREQUEST']._serialized_start=901
+  _globals['_STREAMPRODUCEREQUEST']._serialized_end=990
+  _globals['_STREAMPRODUCERESPONSE']._serialized_start=992
+  _globals['_STREAMPRODUCERESPONSE']._serialized_end=1084
+  _globals['_ABORTEDTRANSACTION']._serialized_start=1086
+  _globals['_ABORTEDTRANSACTION']._serialized_end=1170
+  _globals['_FETCHPARTITION']._serialized_start=1173
+  _globals['_FETCHPARTITION']._serialized_end=1327
+  _globals['_FETCHREQUEST']._serialized_start=1330
+  _globals['_FETCHREQUEST']._serialized_end=1536
+  _globals['_PARTITIONFETCHED']._serialized_start=1539
+  _globals['_PARTITIONFETCHED']._serialized_end=1887
+  _globals['_FETCHRESPONSE']._serialized_start=1889
+  _globals['_FETCHRESPONSE']._serialized_end=1952
+  _globals['_STREAMFETCHREQUEST']._serialized_start=1955
+  _globals['_STREAMFETCHREQUEST']._serialized_end=2195
+  _globals['_STREAMFETCHRESPONSE']._serialized_start=2197
+  _globals['_STREAMFETCHRESPONSE']._serialized_end=2294
+  _globals['_OFFSETQUERY']._serialized_start=2296
+  _globals['_OFFSETQUERY']._serialized_end=2401
+  _globals['_OFFSETFOUND']._serialized_start=2404
+  _globals['_OFFSETFOUND']._serialized_end=2543
+  _globals['_LISTOFFSETSREQUEST']._serialized_start=2545
+  _globals['_LISTOFFSETSREQUEST']._serialized_end=2656
+  _globals['_LISTOFFSETSRESPONSE']._serialized_start=2658
+  _globals['_LISTOFFSETSRESPONSE']._serialized_end=2719
+  _globals['_INITPRODUCERIDREQUEST']._serialized_start=2721
+  _globals['_INITPRODUCERIDREQUEST']._serialized_end=2802
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_start=2804
+  _globals['_INITPRODUCERIDRESPONSE']._serialized_end=2873
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_start=2875
+  _globals['_ENDTRANSACTIONREQUEST']._serialized_end=2965
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_start=2967
+  _globals['_ENDTRANSACTIONRESPONSE']._serialized_end=3036
+  _globals['_LOGSERVICE']._serialized_start=3430
+  _globals['_LOGSERVICE']._serialized_end=3976
 # @@protoc_insertion_point(module_scope)

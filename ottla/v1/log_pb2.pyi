@@ -55,7 +55,9 @@ class _RecordForm:
 class _RecordFormEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_RecordForm.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     RECORD_FORM_UNSPECIFIED: _RecordForm.ValueType  # 0
-    """Kafka record batches as stored in the log. The first may begin before the requested offset."""
+    """Kafka record batches as stored in the log. The first may begin before the requested offset. Skip control batches,
+    which are the markers of transactions. A batch may have no records.
+    """
     RECORD_FORM_PLAIN: _RecordForm.ValueType  # 1
     """Records decoded by the broker. All sizes and credits count uncompressed records. A response may end within a batch:
     continue at its next_offset. A record larger than max_bytes is sent alone. A record larger than 4 MiB, the default
@@ -67,7 +69,9 @@ class RecordForm(_RecordForm, metaclass=_RecordFormEnumTypeWrapper):
     """The form in which records are returned."""
 
 RECORD_FORM_UNSPECIFIED: RecordForm.ValueType  # 0
-"""Kafka record batches as stored in the log. The first may begin before the requested offset."""
+"""Kafka record batches as stored in the log. The first may begin before the requested offset. Skip control batches,
+which are the markers of transactions. A batch may have no records.
+"""
 RECORD_FORM_PLAIN: RecordForm.ValueType  # 1
 """Records decoded by the broker. All sizes and credits count uncompressed records. A response may end within a batch:
 continue at its next_offset. A record larger than max_bytes is sent alone. A record larger than 4 MiB, the default
@@ -75,6 +79,30 @@ message limit of gRPC clients, is sent only if max_bytes allows it; otherwise th
 RESOURCE_EXHAUSTED, which names its offset and size.
 """
 Global___RecordForm: _TypeAlias = RecordForm  # noqa: Y015
+
+class _IsolationLevel:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _IsolationLevelEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_IsolationLevel.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    ISOLATION_LEVEL_UNSPECIFIED: _IsolationLevel.ValueType  # 0
+    """The same as ISOLATION_LEVEL_READ_COMMITTED."""
+    ISOLATION_LEVEL_READ_COMMITTED: _IsolationLevel.ValueType  # 1
+    """The log ends at the last stable offset, and the broker leaves out aborted records."""
+    ISOLATION_LEVEL_READ_UNCOMMITTED: _IsolationLevel.ValueType  # 2
+    """All records up to the high watermark, including those of open and aborted transactions."""
+
+class IsolationLevel(_IsolationLevel, metaclass=_IsolationLevelEnumTypeWrapper):
+    """Which records of transactions a reader gets."""
+
+ISOLATION_LEVEL_UNSPECIFIED: IsolationLevel.ValueType  # 0
+"""The same as ISOLATION_LEVEL_READ_COMMITTED."""
+ISOLATION_LEVEL_READ_COMMITTED: IsolationLevel.ValueType  # 1
+"""The log ends at the last stable offset, and the broker leaves out aborted records."""
+ISOLATION_LEVEL_READ_UNCOMMITTED: IsolationLevel.ValueType  # 2
+"""All records up to the high watermark, including those of open and aborted transactions."""
+Global___IsolationLevel: _TypeAlias = IsolationLevel  # noqa: Y015
 
 class _OffsetSpec:
     ValueType = _typing.NewType("ValueType", _builtins.int)
@@ -86,7 +114,7 @@ class _OffsetSpecEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_OffsetSpec
     """By timestamp_ms."""
     OFFSET_SPEC_EARLIEST: _OffsetSpec.ValueType  # 1
     OFFSET_SPEC_LATEST: _OffsetSpec.ValueType  # 2
-    """The high watermark: the offset of the next record that consumers will be able to read."""
+    """The end of the log for the isolation level: the last stable offset or the high watermark."""
     OFFSET_SPEC_MAX_TIMESTAMP: _OffsetSpec.ValueType  # 3
     """The record with the largest timestamp."""
 
@@ -96,7 +124,7 @@ OFFSET_SPEC_UNSPECIFIED: OffsetSpec.ValueType  # 0
 """By timestamp_ms."""
 OFFSET_SPEC_EARLIEST: OffsetSpec.ValueType  # 1
 OFFSET_SPEC_LATEST: OffsetSpec.ValueType  # 2
-"""The high watermark: the offset of the next record that consumers will be able to read."""
+"""The end of the log for the isolation level: the last stable offset or the high watermark."""
 OFFSET_SPEC_MAX_TIMESTAMP: OffsetSpec.ValueType  # 3
 """The record with the largest timestamp."""
 Global___OffsetSpec: _TypeAlias = OffsetSpec  # noqa: Y015
@@ -252,9 +280,12 @@ class ProduceRequest(_message.Message):
     ACKS_FIELD_NUMBER: _builtins.int
     TIMEOUT_MS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
     acks: Global___Acks.ValueType
     timeout_ms: _builtins.int
     """How long the leader may wait for the replicas. 0: 30 s. The deadline of a unary call shortens it."""
+    transactional_id: _builtins.str
+    """Adds the records to the transaction of this id. Plain records need a sequence, batches the transactional flag."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___PartitionProduce]: ...
     def __init__(
@@ -263,10 +294,11 @@ class ProduceRequest(_message.Message):
         acks: Global___Acks.ValueType = ...,
         timeout_ms: _builtins.int = ...,
         partitions: _abc.Iterable[Global___PartitionProduce] | None = ...,
+        transactional_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "partitions", b"partitions", "timeout_ms", b"timeout_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["acks", b"acks", "partitions", b"partitions", "timeout_ms", b"timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -378,6 +410,33 @@ class StreamProduceResponse(_message.Message):
 Global___StreamProduceResponse: _TypeAlias = StreamProduceResponse  # noqa: Y015
 
 @_typing.final
+class AbortedTransaction(_message.Message):
+    """The transactional batches of this producer between these offsets, inclusive, were aborted."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_OFFSET_FIELD_NUMBER: _builtins.int
+    producer_id: _builtins.int
+    first_offset: _builtins.int
+    last_offset: _builtins.int
+    def __init__(
+        self,
+        *,
+        producer_id: _builtins.int = ...,
+        first_offset: _builtins.int = ...,
+        last_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "last_offset", b"last_offset", "producer_id", b"producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AbortedTransaction: _TypeAlias = AbortedTransaction  # noqa: Y015
+
+@_typing.final
 class FetchPartition(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -427,6 +486,7 @@ class FetchRequest(_message.Message):
     MIN_BYTES_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
     FORM_FIELD_NUMBER: _builtins.int
+    ISOLATION_LEVEL_FIELD_NUMBER: _builtins.int
     max_wait_ms: _builtins.int
     """How long to wait until min_bytes are available."""
     min_bytes: _builtins.int
@@ -434,6 +494,7 @@ class FetchRequest(_message.Message):
     max_bytes: _builtins.int
     """For all partitions together. 0: 3 MiB. At least one batch or plain record is always returned."""
     form: Global___RecordForm.ValueType
+    isolation_level: Global___IsolationLevel.ValueType
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]: ...
     def __init__(
@@ -444,10 +505,11 @@ class FetchRequest(_message.Message):
         min_bytes: _builtins.int = ...,
         max_bytes: _builtins.int = ...,
         form: Global___RecordForm.ValueType = ...,
+        isolation_level: Global___IsolationLevel.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["form", b"form", "max_bytes", b"max_bytes", "max_wait_ms", b"max_wait_ms", "min_bytes", b"min_bytes", "partitions", b"partitions"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["form", b"form", "isolation_level", b"isolation_level", "max_bytes", b"max_bytes", "max_wait_ms", b"max_wait_ms", "min_bytes", b"min_bytes", "partitions", b"partitions"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -466,6 +528,8 @@ class PartitionFetched(_message.Message):
     RECORDS_FIELD_NUMBER: _builtins.int
     NEXT_OFFSET_FIELD_NUMBER: _builtins.int
     SUBSCRIPTION_ID_FIELD_NUMBER: _builtins.int
+    LAST_STABLE_OFFSET_FIELD_NUMBER: _builtins.int
+    ABORTED_TRANSACTIONS_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     high_watermark: _builtins.int
@@ -476,10 +540,16 @@ class PartitionFetched(_message.Message):
     cannot be read (ERROR_CODE_INVALID_RECORD).
     """
     subscription_id: _builtins.int
+    last_stable_offset: _builtins.int
+    """The first offset of the oldest open transaction, or the high watermark. Nodes of release 0.1.0 do not set it."""
     @_builtins.property
     def error(self) -> _common_pb2.Error: ...
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___Record]: ...
+    @_builtins.property
+    def aborted_transactions(self) -> _containers.RepeatedCompositeFieldContainer[Global___AbortedTransaction]:
+        """Only with ISOLATION_LEVEL_READ_UNCOMMITTED: the aborted transactions that overlap the returned offsets."""
+
     def __init__(
         self,
         *,
@@ -492,12 +562,16 @@ class PartitionFetched(_message.Message):
         records: _abc.Iterable[Global___Record] | None = ...,
         next_offset: _builtins.int = ...,
         subscription_id: _builtins.int = ...,
+        last_stable_offset: _builtins.int | None = ...,
+        aborted_transactions: _abc.Iterable[Global___AbortedTransaction] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "error", b"error", "last_stable_offset", b"last_stable_offset"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["batches", b"batches", "error", b"error", "high_watermark", b"high_watermark", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "partition", b"partition", "records", b"records", "subscription_id", b"subscription_id", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset", "aborted_transactions", b"aborted_transactions", "batches", b"batches", "error", b"error", "high_watermark", b"high_watermark", "last_stable_offset", b"last_stable_offset", "log_start_offset", b"log_start_offset", "next_offset", b"next_offset", "partition", b"partition", "records", b"records", "subscription_id", b"subscription_id", "topic", b"topic"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__last_stable_offset: _TypeAlias = _typing.Literal["last_stable_offset"]  # noqa: Y015
+    _WhichOneofArgType__last_stable_offset: _TypeAlias = _typing.Literal["_last_stable_offset", b"_last_stable_offset"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last_stable_offset) -> _WhichOneofReturnType__last_stable_offset | None: ...
 
 Global___PartitionFetched: _TypeAlias = PartitionFetched  # noqa: Y015
 
@@ -530,12 +604,15 @@ class StreamFetchRequest(_message.Message):
     CREDIT_BYTES_FIELD_NUMBER: _builtins.int
     FORM_FIELD_NUMBER: _builtins.int
     MAX_BYTES_FIELD_NUMBER: _builtins.int
+    ISOLATION_LEVEL_FIELD_NUMBER: _builtins.int
     credit_bytes: _builtins.int
     """Additional bytes of records that the server may send. The first message must grant some."""
     form: Global___RecordForm.ValueType
     """Only in the first message."""
     max_bytes: _builtins.int
     """Only in the first message: the maximum size of a response. 0: 1 MiB."""
+    isolation_level: Global___IsolationLevel.ValueType
+    """Only in the first message."""
     @_builtins.property
     def subscribe(self) -> _containers.RepeatedCompositeFieldContainer[Global___FetchPartition]:
         """Starts subscriptions, or restarts them at another offset."""
@@ -550,10 +627,11 @@ class StreamFetchRequest(_message.Message):
         credit_bytes: _builtins.int = ...,
         form: Global___RecordForm.ValueType = ...,
         max_bytes: _builtins.int = ...,
+        isolation_level: Global___IsolationLevel.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "form", b"form", "max_bytes", b"max_bytes", "subscribe", b"subscribe", "unsubscribe", b"unsubscribe"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["credit_bytes", b"credit_bytes", "form", b"form", "isolation_level", b"isolation_level", "max_bytes", b"max_bytes", "subscribe", b"subscribe", "unsubscribe", b"unsubscribe"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -655,16 +733,19 @@ class ListOffsetsRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     QUERIES_FIELD_NUMBER: _builtins.int
+    ISOLATION_LEVEL_FIELD_NUMBER: _builtins.int
+    isolation_level: Global___IsolationLevel.ValueType
     @_builtins.property
     def queries(self) -> _containers.RepeatedCompositeFieldContainer[Global___OffsetQuery]: ...
     def __init__(
         self,
         *,
         queries: _abc.Iterable[Global___OffsetQuery] | None = ...,
+        isolation_level: Global___IsolationLevel.ValueType = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["queries", b"queries"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["isolation_level", b"isolation_level", "queries", b"queries"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -694,12 +775,21 @@ Global___ListOffsetsResponse: _TypeAlias = ListOffsetsResponse  # noqa: Y015
 class InitProducerIdRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    TRANSACTIONAL_ID_FIELD_NUMBER: _builtins.int
+    TRANSACTION_TIMEOUT_MS_FIELD_NUMBER: _builtins.int
+    transactional_id: _builtins.str
+    """Empty for a producer without transactions."""
+    transaction_timeout_ms: _builtins.int
+    """The coordinator aborts a transaction that is open for longer. 0: 60 s."""
     def __init__(
         self,
+        *,
+        transactional_id: _builtins.str = ...,
+        transaction_timeout_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["transaction_timeout_ms", b"transaction_timeout_ms", "transactional_id", b"transactional_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -726,3 +816,51 @@ class InitProducerIdResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___InitProducerIdResponse: _TypeAlias = InitProducerIdResponse  # noqa: Y015
+
+@_typing.final
+class EndTransactionRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRODUCER_FIELD_NUMBER: _builtins.int
+    COMMIT_FIELD_NUMBER: _builtins.int
+    commit: _builtins.bool
+    """False aborts."""
+    @_builtins.property
+    def producer(self) -> _common_pb2.TransactionalProducer: ...
+    def __init__(
+        self,
+        *,
+        producer: _common_pb2.TransactionalProducer | None = ...,
+        commit: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["producer", b"producer"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit", b"commit", "producer", b"producer"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndTransactionRequest: _TypeAlias = EndTransactionRequest  # noqa: Y015
+
+@_typing.final
+class EndTransactionResponse(_message.Message):
+    """The producer id and epoch for the next transaction, whose sequences begin at 0 again (KIP-890)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PRODUCER_ID_FIELD_NUMBER: _builtins.int
+    PRODUCER_EPOCH_FIELD_NUMBER: _builtins.int
+    producer_id: _builtins.int
+    producer_epoch: _builtins.int
+    def __init__(
+        self,
+        *,
+        producer_id: _builtins.int = ...,
+        producer_epoch: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["producer_epoch", b"producer_epoch", "producer_id", b"producer_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___EndTransactionResponse: _TypeAlias = EndTransactionResponse  # noqa: Y015

@@ -65,6 +65,11 @@ class LogServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_log__pb2.InitProducerIdRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_log__pb2.InitProducerIdResponse.FromString,
                 _registered_method=True)
+        self.EndTransaction = channel.unary_unary(
+                '/ottla.v1.LogService/EndTransaction',
+                request_serializer=ottla_dot_v1_dot_log__pb2.EndTransactionRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_log__pb2.EndTransactionResponse.FromString,
+                _registered_method=True)
 
 
 class LogServiceServicer(object):
@@ -111,7 +116,16 @@ class LogServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def InitProducerId(self, request, context):
-        """Returns a producer id and epoch for an idempotent producer. Any node answers.
+        """Returns a producer id and epoch for an idempotent producer. Any node answers. With a transactional id, call its
+        coordinator (GroupService.FindCoordinator): it fences earlier producers with that id and aborts their transaction.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def EndTransaction(self, request, context):
+        """Commits or aborts a transaction at its coordinator. A transaction begins with its first Produce or CommitOffsets.
+        Commit only after all of these have succeeded. The call may be repeated.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -149,6 +163,11 @@ def add_LogServiceServicer_to_server(servicer, server):
                     servicer.InitProducerId,
                     request_deserializer=ottla_dot_v1_dot_log__pb2.InitProducerIdRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_log__pb2.InitProducerIdResponse.SerializeToString,
+            ),
+            'EndTransaction': grpc.unary_unary_rpc_method_handler(
+                    servicer.EndTransaction,
+                    request_deserializer=ottla_dot_v1_dot_log__pb2.EndTransactionRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_log__pb2.EndTransactionResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -314,6 +333,33 @@ class LogService(object):
             '/ottla.v1.LogService/InitProducerId',
             ottla_dot_v1_dot_log__pb2.InitProducerIdRequest.SerializeToString,
             ottla_dot_v1_dot_log__pb2.InitProducerIdResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def EndTransaction(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.LogService/EndTransaction',
+            ottla_dot_v1_dot_log__pb2.EndTransactionRequest.SerializeToString,
+            ottla_dot_v1_dot_log__pb2.EndTransactionResponse.FromString,
             options,
             channel_credentials,
             insecure,

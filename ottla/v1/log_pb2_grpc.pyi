@@ -50,7 +50,13 @@ class LogServiceStub:
     ListOffsets: _grpc.UnaryUnaryMultiCallable[_log_pb2.ListOffsetsRequest, _log_pb2.ListOffsetsResponse]
     """Looks up offsets by position or by time, for partitions that this node leads."""
     InitProducerId: _grpc.UnaryUnaryMultiCallable[_log_pb2.InitProducerIdRequest, _log_pb2.InitProducerIdResponse]
-    """Returns a producer id and epoch for an idempotent producer. Any node answers."""
+    """Returns a producer id and epoch for an idempotent producer. Any node answers. With a transactional id, call its
+    coordinator (GroupService.FindCoordinator): it fences earlier producers with that id and aborts their transaction.
+    """
+    EndTransaction: _grpc.UnaryUnaryMultiCallable[_log_pb2.EndTransactionRequest, _log_pb2.EndTransactionResponse]
+    """Commits or aborts a transaction at its coordinator. A transaction begins with its first Produce or CommitOffsets.
+    Commit only after all of these have succeeded. The call may be repeated.
+    """
 
 @_typing.type_check_only
 class LogServiceAsyncStub(LogServiceStub):
@@ -74,7 +80,13 @@ class LogServiceAsyncStub(LogServiceStub):
     ListOffsets: _aio.UnaryUnaryMultiCallable[_log_pb2.ListOffsetsRequest, _log_pb2.ListOffsetsResponse]  # type: ignore[assignment]
     """Looks up offsets by position or by time, for partitions that this node leads."""
     InitProducerId: _aio.UnaryUnaryMultiCallable[_log_pb2.InitProducerIdRequest, _log_pb2.InitProducerIdResponse]  # type: ignore[assignment]
-    """Returns a producer id and epoch for an idempotent producer. Any node answers."""
+    """Returns a producer id and epoch for an idempotent producer. Any node answers. With a transactional id, call its
+    coordinator (GroupService.FindCoordinator): it fences earlier producers with that id and aborts their transaction.
+    """
+    EndTransaction: _aio.UnaryUnaryMultiCallable[_log_pb2.EndTransactionRequest, _log_pb2.EndTransactionResponse]  # type: ignore[assignment]
+    """Commits or aborts a transaction at its coordinator. A transaction begins with its first Produce or CommitOffsets.
+    Commit only after all of these have succeeded. The call may be repeated.
+    """
 
 class LogServiceServicer(metaclass=_abc_1.ABCMeta):
     """Produces and fetches records. Produce and Fetch must go to the partition's leader."""
@@ -131,6 +143,18 @@ class LogServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _log_pb2.InitProducerIdRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_log_pb2.InitProducerIdResponse, _abc.Awaitable[_log_pb2.InitProducerIdResponse]]:
-        """Returns a producer id and epoch for an idempotent producer. Any node answers."""
+        """Returns a producer id and epoch for an idempotent producer. Any node answers. With a transactional id, call its
+        coordinator (GroupService.FindCoordinator): it fences earlier producers with that id and aborts their transaction.
+        """
+
+    @_abc_1.abstractmethod
+    def EndTransaction(
+        self,
+        request: _log_pb2.EndTransactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_log_pb2.EndTransactionResponse, _abc.Awaitable[_log_pb2.EndTransactionResponse]]:
+        """Commits or aborts a transaction at its coordinator. A transaction begins with its first Produce or CommitOffsets.
+        Commit only after all of these have succeeded. The call may be repeated.
+        """
 
 def add_LogServiceServicer_to_server(servicer: LogServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -40,6 +40,9 @@ _STATUS = {
     ErrorCode.TOPIC_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
     ErrorCode.GROUP_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
     ErrorCode.CLUSTER_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
+    ErrorCode.TRANSACTIONAL_ID_AUTHORIZATION_FAILED: grpc.StatusCode.PERMISSION_DENIED,
+    ErrorCode.PRODUCER_FENCED: grpc.StatusCode.FAILED_PRECONDITION,
+    ErrorCode.INVALID_TXN_STATE: grpc.StatusCode.FAILED_PRECONDITION,
     ErrorCode.SASL_AUTHENTICATION_FAILED: grpc.StatusCode.UNAUTHENTICATED,
     ErrorCode.SECURITY_DISABLED: grpc.StatusCode.FAILED_PRECONDITION,
     ErrorCode.THROTTLING_QUOTA_EXCEEDED: grpc.StatusCode.RESOURCE_EXHAUSTED,
@@ -96,6 +99,7 @@ _RETRIABLE_CODES = frozenset(
         ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
         ErrorCode.NOT_COORDINATOR,
+        ErrorCode.CONCURRENT_TRANSACTIONS,
     }
 )
 _SENTENCES = {
@@ -111,6 +115,9 @@ _SENTENCES = {
     ErrorCode.REBALANCE_IN_PROGRESS: "the group is rebalancing: join again",
     ErrorCode.MEMBER_ID_REQUIRED: "join with the member id of this response",
     ErrorCode.FENCED_INSTANCE_ID: "another process has joined as this static member",
+    ErrorCode.CONCURRENT_TRANSACTIONS: "the producer's last transaction is still ending: try again",
+    ErrorCode.INVALID_PRODUCER_EPOCH: "the transaction has timed out, or another producer has its transactional id",
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING: "the transactional id has expired or has another producer id",
 }
 
 

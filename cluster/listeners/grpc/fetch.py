@@ -7,7 +7,7 @@ from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.plain_records import PlainRecords, ResponseBudget
 from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
+from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
 
@@ -21,6 +21,11 @@ PARTITION_OVERHEAD = 512
 MAX_RESPONSE_BYTES = 8 << 20
 MAX_WAIT_S = 30.0
 _FORMS = (pb.RECORD_FORM_UNSPECIFIED, pb.RECORD_FORM_PLAIN)
+_ISOLATIONS = {
+    pb.ISOLATION_LEVEL_UNSPECIFIED: Isolation.READ_COMMITTED,
+    pb.ISOLATION_LEVEL_READ_COMMITTED: Isolation.READ_COMMITTED,
+    pb.ISOLATION_LEVEL_READ_UNCOMMITTED: Isolation.READ_UNCOMMITTED,
+}
 
 
 class GrpcFetch:
@@ -52,7 +57,13 @@ class GrpcFetch:
         asked = await map_in_pieces(request.partitions, fetch_from)
         room = min(request.max_bytes or DEFAULT_FETCH_BYTES, self.max_response_bytes)
         results = await self.handler.fetch(
-            caller, asked, max_wait_s=wait_s, min_bytes=max(request.min_bytes, 1), max_bytes=room, counted=False
+            caller,
+            asked,
+            max_wait_s=wait_s,
+            min_bytes=max(request.min_bytes, 1),
+            max_bytes=room,
+            counted=False,
+            reader=FetchClient(isolation=isolation_of(request.isolation_level)),
         )
         response = pb.FetchResponse()
         answer = FetchAnswer(request.form, room, max(request.max_bytes, DEFAULT_MESSAGE_BYTES))
@@ -71,6 +82,7 @@ class GrpcFetch:
         message.topic = result.topic
         message.partition = result.partition
         message.high_watermark = result.high_watermark
+        message.last_stable_offset = result.last_stable_offset
         message.log_start_offset = result.log_start_offset
         message.next_offset = result.next_offset if result.error is None else asked.offset
         message.subscription_id = asked.subscription_id
@@ -84,6 +96,11 @@ class GrpcFetch:
         elif len(result.batches):
             message.batches = bytes(result.batches)
             size = len(result.batches)
+        for producer_id, first_offset, last_offset in result.aborted:
+            if first_offset < message.next_offset:
+                message.aborted_transactions.add(
+                    producer_id=producer_id, first_offset=first_offset, last_offset=last_offset
+                )
         answer.spent += size
         self.handler.answered(asked, result._replace(next_offset=message.next_offset), size)
 
@@ -108,6 +125,14 @@ def check_form(form: "pb.RecordForm.ValueType") -> None:
     if form not in _FORMS:
         names = ", ".join(map(pb.RecordForm.Name, _FORMS))
         raise InvalidRequestError(f"unknown record form {form}: this release supports {names}")
+
+
+def isolation_of(level: "pb.IsolationLevel.ValueType") -> Isolation:
+    """Return a request's isolation. Raises InvalidRequestError if this release does not know the level."""
+    if level not in _ISOLATIONS:
+        names = ", ".join(map(pb.IsolationLevel.Name, _ISOLATIONS))
+        raise InvalidRequestError(f"unknown isolation level {level}: this release supports {names}")
+    return _ISOLATIONS[level]
 
 
 def fetch_from(message: pb.FetchPartition) -> FetchPosition:

@@ -1,7 +1,7 @@
 """GroupService: consumer groups over gRPC. The Kafka listener uses the same group coordinators."""
 
 import asyncio
-from collections.abc import Iterable
+from collections.abc import Awaitable, Iterable
 from typing import Any, Protocol
 
 import grpc.aio
@@ -18,13 +18,15 @@ from ottla.cluster.listeners.grpc.consumer_groups import (
     heartbeat_response,
     own_times,
 )
-from ottla.cluster.listeners.grpc.errors import of_code, to_proto
+from ottla.cluster.listeners.grpc.errors import of_code, or_abort, to_proto
 from ottla.cluster.listeners.grpc.metadata import broker_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
-from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
 from ottla.wire.messages.leave_group import LeaveGroupRequest, MemberIdentity, MemberResponse
@@ -47,29 +49,44 @@ class _Static(Protocol):
 class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
     """The group service of one listener. It reads the addresses of nodes from `metadata`."""
 
-    def __init__(self, listener: str, groups: GroupService, location: CoordinatorLocator, metadata: Metadata) -> None:
+    def __init__(
+        self,
+        listener: str,
+        groups: GroupService,
+        location: CoordinatorLocator,
+        transactions: TransactionService,
+        metadata: Metadata,
+    ) -> None:
         self._listener = listener
         self._groups = groups
         self._location = location
+        self._transactions = transactions
         self._metadata = metadata
 
     def _caller(self, context: Context) -> Caller:
         return caller_of(context, self._listener)
 
     async def FindCoordinator(self, request: pb.FindCoordinatorRequest, context: Context) -> pb.FindCoordinatorResponse:
-        """Return the node id and address of each group's coordinator."""
+        """Return the node id and address of the coordinator of each group and transactional id."""
         response = pb.FindCoordinatorResponse()
         yield_budget = YieldBudget()
         for group_id in request.group_ids:
             await yield_budget.pause()
-            try:
-                node_id = await self._location.coordinator(self._caller(context), group_id)
-            except OttlaError as error:
-                response.coordinators.add(group_id=group_id, node_id=-1, error=to_proto(error))
-                continue
-            host, port = broker_address(self._metadata.image, node_id, self._listener)
-            response.coordinators.add(group_id=group_id, node_id=node_id, host=host, port=port)
+            lookup = self._location.coordinator(self._caller(context), group_id)
+            await self._set_coordinator(response.coordinators.add(group_id=group_id), lookup)
+        for transactional_id in request.transactional_ids:
+            await yield_budget.pause()
+            lookup = self._transactions.coordinator(self._caller(context), transactional_id)
+            await self._set_coordinator(response.coordinators.add(transactional_id=transactional_id), lookup)
         return response
+
+    async def _set_coordinator(self, result: pb.FoundCoordinator, lookup: Awaitable[int]) -> None:
+        try:
+            result.node_id = await lookup
+        except OttlaError as error:
+            result.MergeFrom(pb.FoundCoordinator(node_id=-1, error=to_proto(error)))
+        else:
+            result.host, result.port = broker_address(self._metadata.image, result.node_id, self._listener)
 
     async def ConsumerGroupHeartbeat(
         self, request: pb.ConsumerGroupHeartbeatRequest, context: Context
@@ -123,8 +140,20 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
 
     async def CommitOffsets(self, request: pb.CommitOffsetsRequest, context: Context) -> pb.CommitOffsetsResponse:
         """Commit offsets and return the outcome for each partition."""
+        return await or_abort(self._commit(self._caller(context), request), context)
+
+    async def _commit(self, caller: Caller, request: pb.CommitOffsetsRequest) -> pb.CommitOffsetsResponse:
+        transactional = None
+        if request.HasField("producer"):
+            producer = request.producer
+            transactional = TransactionalCommit(
+                self._transactions.transaction(
+                    caller, "TxnOffsetCommit", producer.transactional_id, adds_partitions=True
+                ),
+                ProducerIdAndEpoch(producer.producer_id, producer.producer_epoch),
+            )
         answer = await self._groups.commit(
-            self._caller(context),
+            caller,
             OffsetCommitRequest(
                 group_id=request.group_id,
                 generation_id_or_member_epoch=request.member_epoch if request.HasField("member_epoch") else -1,
@@ -132,6 +161,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
                 group_instance_id=_instance(request),
                 topics=await _to_commit(request.offsets),
             ),
+            transactional,
         )
         response = pb.CommitOffsetsResponse()
         yield_budget = YieldBudget()
@@ -150,7 +180,10 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         wanted = None if request.all else await map_in_pieces(request.partitions, _partition)
         await self._groups.confirm_coordinators()
         try:
-            found = self._groups.positions(self._caller(context), request.group_id, wanted)
+            found = self._groups.positions(
+                self._caller(context), request.group_id, wanted, require_stable=request.require_stable
+            )
+            check_stable(request.group_id, found)
         except OttlaError as error:
             return pb.FetchOffsetsResponse(error=to_proto(error))
         return pb.FetchOffsetsResponse(offsets=await map_in_pieces(found.items(), _committed))

@@ -1,4 +1,4 @@
-"""LogService of ottla.v1: produce, fetch and offsets."""
+"""LogService of ottla.v1: produce, fetch, offsets and transactions."""
 
 from typing import Any
 
@@ -8,17 +8,20 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.listeners.grpc import stream_fetch as grpc_stream_fetch
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.errors import abort, or_abort
-from ottla.cluster.listeners.grpc.fetch import GrpcFetch
+from ottla.cluster.listeners.grpc.fetch import GrpcFetch, isolation_of
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.produce import GrpcProduce
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import OttlaError
+from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc
 
+DEFAULT_TRANSACTION_TIMEOUT_MS = 60_000
 _SPECS = {
     pb.OFFSET_SPEC_UNSPECIFIED: OffsetQuery.TIMESTAMP,
     pb.OFFSET_SPEC_EARLIEST: OffsetQuery.EARLIEST,
@@ -39,6 +42,7 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
         fetch: GrpcFetch,
         offsets: OffsetService,
         producer_ids: ProducerIdManager,
+        transactions: TransactionService,
         errors: PartitionErrors,
     ) -> None:
         self._listener = listener
@@ -46,6 +50,7 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
         self._fetch = fetch
         self._offsets = offsets
         self._producer_ids = producer_ids
+        self._transactions = transactions
         self._errors = errors
 
     def _caller(self, context: Context) -> Caller:
@@ -70,13 +75,17 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
 
     async def ListOffsets(self, request: pb.ListOffsetsRequest, context: Context) -> pb.ListOffsetsResponse:
         """Find offsets in partitions that this node leads."""
+        try:
+            isolation = isolation_of(request.isolation_level)
+        except OttlaError as error:
+            await abort(context, error)
         response = pb.ListOffsetsResponse()
         yield_budget = YieldBudget()
         caller = self._caller(context)
         for query in request.queries:
             await yield_budget.pause()
             found = await self._offsets.find(
-                caller, query.topic, query.partition, _SPECS.get(query.spec), query.timestamp_ms
+                caller, query.topic, query.partition, _SPECS.get(query.spec), query.timestamp_ms, isolation
             )
             response.offsets.add(
                 topic=query.topic,
@@ -88,10 +97,25 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
             )
         return response
 
-    async def InitProducerId(self, _request: pb.InitProducerIdRequest, context: Context) -> pb.InitProducerIdResponse:
-        """Allocate a unique producer id."""
+    async def InitProducerId(self, request: pb.InitProducerIdRequest, context: Context) -> pb.InitProducerIdResponse:
+        """Allocate a unique producer id, or take a transactional id over."""
+        if request.transactional_id:
+            timeout_ms = request.transaction_timeout_ms or DEFAULT_TRANSACTION_TIMEOUT_MS
+            producer = await or_abort(
+                self._transactions.init_producer(self._caller(context), request.transactional_id, timeout_ms), context
+            )
+            return pb.InitProducerIdResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)
         try:
             producer_id = await self._producer_ids.next(context.time_remaining())
         except OttlaError as error:
             await abort(context, error)
         return pb.InitProducerIdResponse(producer_id=producer_id, producer_epoch=0)
+
+    async def EndTransaction(self, request: pb.EndTransactionRequest, context: Context) -> pb.EndTransactionResponse:
+        """Commit or abort a transaction, and return the producer's next epoch."""
+        current = ProducerIdAndEpoch(request.producer.producer_id, request.producer.producer_epoch)
+        ending = self._transactions.end_transaction(
+            self._caller(context), request.producer.transactional_id, current, commit=request.commit, bumps_epoch=True
+        )
+        producer = await or_abort(ending, context)
+        return pb.EndTransactionResponse(producer_id=producer.producer_id, producer_epoch=producer.epoch)

@@ -26,6 +26,8 @@ from ottla.cluster.services.produce import (
     ProduceService,
     merge_rejected,
 )
+from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.services.transactions import TransactionService
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -53,6 +55,7 @@ class GrpcProduce:
     def __init__(
         self,
         handler: ProduceService,
+        transactions: TransactionService,
         errors: PartitionErrors,
         clock: Clock,
         requests: RequestDurations,
@@ -64,6 +67,7 @@ class GrpcProduce:
         self._handler = handler
         self.slow_requests = handler.slow_requests
         self.traffic = handler.traffic
+        self._transactions = transactions
         self._errors = errors
         self._now_wall_ms = clock.wall_ms
 
@@ -98,6 +102,12 @@ class GrpcProduce:
         self, caller: Caller, request: pb.ProduceRequest, connection_id: int = NO_CONNECTION
     ) -> list[Produced]:
         """Append the records without waiting for replicas. connection_id: that of the request's stream."""
+        transaction = None
+        if request.transactional_id:
+            try:
+                transaction = self._transaction(caller, request)
+            except OttlaError as error:
+                return [Produced(part.topic, part.partition, error) for part in request.partitions]
         parts, refused = [], {}
         for index, (each, batches) in enumerate(zip(request.partitions, await self.packed(request), strict=True)):
             if isinstance(batches, OttlaError):
@@ -105,11 +115,17 @@ class GrpcProduce:
             else:
                 parts.append(PartitionBatches(each.topic, each.partition, batches))
         acks = _ACKS.get(request.acks, int(request.acks))
-        if self._handler.needs_steps(caller, parts):
-            results = await self._handler.append_records_in_steps(caller, parts, acks, connection_id)
+        if self._handler.needs_steps(caller, parts, transaction):
+            results = await self._handler.append_records_in_steps(caller, parts, acks, connection_id, transaction)
         else:
-            results = self._handler.append_records(caller, parts, acks, connection_id)
+            results = self._handler.append_records(caller, parts, acks, connection_id, transaction)
         return merge_rejected(results, refused)
+
+    def _transaction(self, caller: Caller, request: pb.ProduceRequest) -> ProducerTransaction:
+        transaction = self._transactions.transaction(caller, "Produce", request.transactional_id, adds_partitions=True)
+        if _ACKS.get(request.acks) != ACKS_ALL:
+            raise InvalidRequestError("a transaction needs ACKS_ALL, or a failover could lose a part of it: omit acks")
+        return transaction
 
     async def packed(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
         """Return each partition's batches, or the error instead. Many plain records are encoded in a thread."""
@@ -219,13 +235,15 @@ def _pack_all(request: pb.ProduceRequest, now_wall_ms: int) -> list[Buffer | Ott
     for each in request.partitions:
         try:
             plain = each.records or each.HasField("sequence")
-            packed.append(_pack(each, now_wall_ms) if plain else each.batches)
+            packed.append(
+                _pack(each, now_wall_ms, transactional=bool(request.transactional_id)) if plain else each.batches
+            )
         except OttlaError as error:
             packed.append(error)
     return packed
 
 
-def _pack(partition: pb.PartitionProduce, now_wall_ms: int) -> bytes:
+def _pack(partition: pb.PartitionProduce, now_wall_ms: int, *, transactional: bool) -> bytes:
     """Encode plain records. Raises InvalidRequestError, InvalidTimestampError, InvalidProducerEpochError."""
     if partition.batches or not partition.records:
         raise InvalidRequestError(
@@ -233,6 +251,8 @@ def _pack(partition: pb.PartitionProduce, now_wall_ms: int) -> bytes:
         )
     if partition.HasField("sequence"):
         _check_sequence(partition.sequence)
+    elif transactional:
+        raise InvalidRequestError(f"{partition.topic}-{partition.partition}: records in a transaction need a sequence")
     builder = BatchBuilder()
     for record in partition.records:
         packing.add(builder, record, packing.key_of(record), now_wall_ms)
@@ -240,7 +260,10 @@ def _pack(partition: pb.PartitionProduce, now_wall_ms: int) -> bytes:
         return builder.build()
     sequence = partition.sequence
     return builder.build(
-        producer_id=sequence.producer_id, producer_epoch=sequence.producer_epoch, base_sequence=sequence.base_sequence
+        producer_id=sequence.producer_id,
+        producer_epoch=sequence.producer_epoch,
+        base_sequence=sequence.base_sequence,
+        transactional=transactional,
     )
 
 

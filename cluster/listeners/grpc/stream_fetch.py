@@ -15,9 +15,11 @@ from ottla.cluster.listeners.grpc.fetch import (
     check_form,
     check_not_negative,
     fetch_from,
+    isolation_of,
 )
 from ottla.cluster.listeners.grpc.plain_records import RecordExceedsFetchLimitError
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.fetch import FROM_LEADER, FetchClient
 from ottla.cluster.services.subscriptions import FetchSubscriptions
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
@@ -72,6 +74,7 @@ class _FetchStream:
         self._credit = 0
         self._no_more_credit = False
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
+        self._reader = FROM_LEADER
         self._max_bytes = DEFAULT_PARTITION_BYTES
         self._record_bytes = DEFAULT_MESSAGE_BYTES
         self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._on_change)
@@ -112,6 +115,7 @@ class _FetchStream:
         check_form(first.form)
         check_not_negative("max_bytes", first.max_bytes)
         self._form = first.form
+        self._reader = FetchClient(isolation=isolation_of(first.isolation_level))
         self._max_bytes = min(first.max_bytes or self._max_bytes, self._fetch.max_response_bytes)
         self._record_bytes = max(first.max_bytes, DEFAULT_MESSAGE_BYTES)
         await self._apply_request(first)
@@ -205,7 +209,7 @@ class _FetchStream:
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            update = self._subscriptions.take_update(self._max_bytes - answer.spent)
+            update = self._subscriptions.take_update(self._max_bytes - answer.spent, self._reader)
             if update is None:
                 continue
             message = response.partitions.add()

@@ -13,7 +13,7 @@ from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
-from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.groups import GroupService, check_stable
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
@@ -149,7 +149,9 @@ class GroupCoordinatorClient:
             [OffsetPartition(*each) for each in partitions],
             member_id=who.member_id,
             member_epoch=who.epoch,
+            require_stable=True,
         )
+        check_stable(who.group, found)
         return [PartitionOffset(*where, each.offset, each.metadata) for where, each in found.items()]
 
     async def _commit(self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:

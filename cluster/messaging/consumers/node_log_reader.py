@@ -120,7 +120,7 @@ class NodeLogReader:
     def on_timeout(self) -> None:
         """Wake up only if something has changed: thousands of readers wait, and a wake-up costs more than a check."""
         replica = self._own_replica()
-        if replica is not None and replica.high_watermark == self._next:
+        if replica is not None and replica.last_stable_offset == self._next:
             self._look_later()
         else:
             self._moved.set()

@@ -98,6 +98,10 @@ class NodeLogs:
         """Return the offset of the next record."""
         return (await self._node.leaders.call(GetOffsetRange(topic, partition))).end
 
+    async def stable_end(self, topic: str, partition: int) -> int:
+        """Return the last stable offset."""
+        return (await self._node.leaders.call(GetOffsetRange(topic, partition, stable=True))).end
+
     def follow(self, topic: str, partition: int, start: int | None = None) -> NodeLogReader:
         """Return a reader that starts at an offset, or at the first record."""
         return NodeLogReader(self._node, topic, partition, start)

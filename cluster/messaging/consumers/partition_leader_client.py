@@ -7,7 +7,7 @@ from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.delete_records import DeleteRecordsService
-from ottla.cluster.services.fetch import FetchPosition, FetchService
+from ottla.cluster.services.fetch import FetchPosition, FetchService, Isolation
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.errors import OttlaError
@@ -26,10 +26,11 @@ class ReadBatches(msgspec.Struct, frozen=True, tag=True):
 
 
 class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
-    """Reads the start and end offsets of the partition."""
+    """Reads the start and end offsets of the partition. stable: it ends at the last stable offset."""
 
     topic: str
     partition: int
+    stable: bool = False
 
 
 class DeleteRecordsBefore(msgspec.Struct, frozen=True, tag=True):
@@ -109,7 +110,8 @@ class PartitionLeaderClient:
     async def _ends(self, asked: GetOffsetRange) -> LeaderAnswer:
         where = asked.topic, asked.partition
         start = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.EARLIEST, -1)
-        end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1)
+        isolation = Isolation.READ_COMMITTED if asked.stable else Isolation.READ_UNCOMMITTED
+        end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1, isolation)
         _check(start.error or end.error)
         return LeaderAnswer(start=start.offset, end=end.offset)
 

@@ -45,11 +45,11 @@ class NodePartitionOwner:
         """Return the position to start from, and whether the group has committed it."""
         _, topic, partition = self._source
         found = await self._commits.fetch_committed(topic, partition)
-        end = await self._logs.end(topic, partition)
-        if found is not None and found[0] <= end:
+        if found is not None and found[0] <= await self._logs.end(topic, partition):
             return found, True
         # The group is new, or the topic was recreated with the same name.
-        return (end if self._latest else await self._logs.start(topic, partition), ""), False
+        find_start = self._logs.stable_end if self._latest else self._logs.start
+        return (await find_start(topic, partition), ""), False
 
     async def topic_id(self) -> str:
         """Return the id of the topic, which changes when the topic is recreated."""

@@ -56,7 +56,7 @@ _METRICS = _DESCRIBE_CLUSTER._replace(note="The metrics reveal the names of all 
 
 REQUIRED: Mapping[str, Requirement] = {
     "Produce": _PRODUCE,
-    "StreamProduce": _WRITE,
+    "StreamProduce": _PRODUCE,
     "Publish": _WRITE,
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
@@ -111,7 +111,7 @@ REQUIRED: Mapping[str, Requirement] = {
         "A subscription by regular expression leaves out denied topics.",
     ),
     "OffsetCommit": _COMMIT,
-    "CommitOffsets": _COMMIT,
+    "CommitOffsets": _COMMIT._replace(note="In a transaction, the client needs the rights of TxnOffsetCommit."),
     "OffsetFetch": _READ_OFFSETS,
     "FetchOffsets": _READ_OFFSETS,
     "OffsetDelete": _DELETE_OFFSETS,
@@ -133,6 +133,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "AddOffsetsToTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE, GROUP: Operation.READ}),
     "TxnOffsetCommit": Requirement({TRANSACTIONAL_ID: Operation.WRITE, **_COMMIT.rights}),
     "EndTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
+    "EndTransaction": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
     "WriteTxnMarkers": _ALTER_CLUSTER,
     "DescribeTransactions": Requirement(
         {TRANSACTIONAL_ID: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The response leaves out denied topics."

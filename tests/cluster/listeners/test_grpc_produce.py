@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from unittest.mock import Mock
 
 import pytest
 
@@ -29,7 +30,7 @@ def lookup(_topic: str, _index: int) -> Partition:
 
 def produce() -> GrpcProduce:
     handler = ProduceService(Served(lookup), SetClock())
-    return GrpcProduce(handler, PartitionErrors(MetadataCache(), "GRPC"), SetClock(), RequestDurations())
+    return GrpcProduce(handler, Mock(), PartitionErrors(MetadataCache(), "GRPC"), SetClock(), RequestDurations())
 
 
 async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError], int]:

@@ -8,7 +8,7 @@ from ottla.cluster.groups.views import CONSUMER
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess, Resource
-from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
+from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
 from ottla.v1 import admin_pb2, groups_pb2, messaging_pb2
 from ottla.wire.consumer_protocol import VERSION, ConsumerProtocolAssignment, read, write
 
@@ -40,9 +40,15 @@ async def _received(
 
 
 async def _init_producer_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
-    error = access.producer_id_denial()
+    name = request.transactional_id
+    error = access.denial(TRANSACTIONAL_ID, name) if name else access.producer_id_denial()
     if error is not None:
         raise error
+    return await handler(request)
+
+
+async def _end_transaction(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    access.require(TRANSACTIONAL_ID, request.producer.transactional_id)
     return await handler(request)
 
 
@@ -221,6 +227,7 @@ async def _visible_assignment(access: RequestAccess, encoded: bytes) -> bytes:
 
 GUARDS: Mapping[str, GrpcGuard] = {
     "InitProducerId": _init_producer_id,
+    "EndTransaction": _end_transaction,
     "Publish": _one_topic,
     "Pull": _received,
     "Acknowledge": _received,

@@ -63,12 +63,12 @@ class Replica:
 
     def __init__(self) -> None:
         self.on_commit: Callbacks[()] = Callbacks()
-        self.high_watermark = 0
+        self.last_stable_offset = 0
         self.reads = 0
 
     def append(self, *, told: bool) -> None:
         """Append a record. told: whether the commit callbacks run."""
-        self.high_watermark += 1
+        self.last_stable_offset += 1
         if told:
             self.on_commit.run()
 
@@ -88,9 +88,9 @@ class Node:
 
     def read(self, _caller: object, request: FetchPosition, *_: object, **_kwargs: object) -> Fetched:
         self.replica.reads += 1
-        if request.offset < self.replica.high_watermark:
+        if request.offset < self.replica.last_stable_offset:
             raise InterruptedError
-        return Fetched("t", 0, None, self.replica.high_watermark, next_offset=request.offset)
+        return Fetched("t", 0, None, self.replica.last_stable_offset, next_offset=request.offset)
 
     async def call(self, _question: ReadBatches) -> LeaderAnswer:
         raise LookupError

@@ -18,7 +18,7 @@ from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import CLUSTER_NAME, Acl, Operation, ResourceKind
 from ottla.lab.loop import simulate
 from ottla.lab.refusals import request_of
-from ottla.v1 import admin_pb2, common_pb2
+from ottla.v1 import admin_pb2, common_pb2, log_pb2
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.schema import KafkaMessage
 from tests.cluster.security.authorization.secured import (
@@ -48,6 +48,7 @@ NOT_IN_REQUEST = {
     "InitProducerId": TRANSACTIONAL_ID,
     "FindCoordinator": TRANSACTIONAL_ID,
     "Produce": TRANSACTIONAL_ID,
+    "StreamProduce": TRANSACTIONAL_ID,
     "DescribeTransactions": TOPIC,
     "ConsumerGroupDescribe": TOPIC,
     "Acknowledge": TOPIC,
@@ -107,7 +108,11 @@ def fill(message: Any, names: Mapping[ResourceKind, str], kind: ResourceKind) ->
         message.name = text_for("resource_name", names, kind) or ""
         message.type = admin_pb2.ResourceType.Value(f"RESOURCE_TYPE_{'BROKER' if kind is CLUSTER else kind.name}")
         return message
+    if isinstance(message, log_pb2.EndTransactionRequest):
+        message.producer.transactional_id = names[TRANSACTIONAL_ID]
     for field in message.DESCRIPTOR.fields:
+        if field.name == "producer" or field.full_name == "ottla.v1.FindCoordinatorRequest.transactional_ids":
+            continue
         value = getattr(message, field.name)
         if field.name in ("nack", "deliver_at", "sequence", "headers", "unsubscribe", "assignments"):
             continue
