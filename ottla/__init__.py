@@ -38,9 +38,12 @@ if TYPE_CHECKING:
     from ottla.client.errors import ClientError as ClientError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
     from ottla.client.errors import NoBrokerError as NoBrokerError
+    from ottla.client.errors import ProducerFencedError as ProducerFencedError
     from ottla.client.errors import RecordTooLargeError as RecordTooLargeError
     from ottla.client.errors import TlsError as TlsError
+    from ottla.client.errors import TransactionAbortedError as TransactionAbortedError
     from ottla.client.errors import UndeliveredError as UndeliveredError
+    from ottla.client.errors import UnknownCommitError as UnknownCommitError
     from ottla.client.errors import UnknownOutcomeError as UnknownOutcomeError
     from ottla.client.errors import UnreadableRecordsError as UnreadableRecordsError
     from ottla.client.group_session import RebalanceListener as RebalanceListener
@@ -51,6 +54,7 @@ if TYPE_CHECKING:
     from ottla.client.records import TopicPartition as TopicPartition
     from ottla.client.security.client_config import ClientConfig as ClientConfig
     from ottla.client.security.client_settings import ClientConfigError as ClientConfigError
+    from ottla.client.transactions.transaction import Transaction as Transaction
     from ottla.dead_letters.dead_letters import DeadLetters as DeadLetters
     from ottla.embedded.cluster import Embedded as Embedded
     from ottla.errors import ErrorCode as ErrorCode
@@ -93,6 +97,7 @@ _HOMES = {
     "OttlaError": "ottla.errors",
     "PartialFailure": "ottla.app.handlers.errors",
     "Producer": "ottla.client.producer",
+    "ProducerFencedError": "ottla.client.errors",
     "RebalanceListener": "ottla.client.group_session",
     "RecordMetadata": "ottla.client.batches",
     "RecordTooLargeError": "ottla.client.errors",
@@ -101,7 +106,10 @@ _HOMES = {
     "RetryTopics": "ottla.retries.core.retry_topics",
     "TlsError": "ottla.client.errors",
     "TopicPartition": "ottla.client.records",
+    "Transaction": "ottla.client.transactions.transaction",
+    "TransactionAbortedError": "ottla.client.errors",
     "UndeliveredError": "ottla.client.errors",
+    "UnknownCommitError": "ottla.client.errors",
     "UnreadableRecordsError": "ottla.client.errors",
 }
 

@@ -165,5 +165,5 @@ class SdkCluster:
 
     async def start_position(self, where: TopicPartition) -> int:
         """Return the first or last offset, according to the reset policy."""
-        find = self.logs.start if self._reset == "earliest" else self.logs.end
+        find = self.logs.start if self._reset == "earliest" else self.logs.stable_end
         return await find(*where)

@@ -155,6 +155,11 @@ class SdkLogs:
         """Return the offset after the last record."""
         return await self._offset(topic, partition, OffsetSpec.LATEST)
 
+    async def stable_end(self, topic: str, partition: int) -> int:
+        """Return the last stable offset."""
+        where = TopicPartition(topic, partition)
+        return (await find_offsets(self._view, {where: OffsetSpec.LATEST}, "read_committed"))[where].offset
+
     async def ends(self, partitions: Sequence[TopicPartition]) -> Mapping[TopicPartition, int]:
         """Return the offsets after the last records of several partitions."""
         found = await find_offsets(self._view, dict.fromkeys(partitions, OffsetSpec.LATEST))

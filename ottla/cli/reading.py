@@ -6,7 +6,7 @@ from typing import Any
 
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
-from ottla.client.offsets import OffsetSpec
+from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 
 POLL_S = 0.1
@@ -37,10 +37,11 @@ async def read_with_group(
     wanted: Filter,
     max_messages: int | None,
     *,
+    isolation_level: IsolationLevel,
     show: Callable[[ConsumerRecord], None],
 ) -> None:
     """Show the records of a group member's partitions, and commit them. Raises OttlaError."""
-    async with Consumer(bootstrap, group_id=group, max_block_s=5.0) as consumer:
+    async with Consumer(bootstrap, group_id=group, isolation_level=isolation_level, max_block_s=5.0) as consumer:
         await consumer.subscribe([topic])
         left = max_messages
         async for record in consumer:
@@ -60,10 +61,11 @@ async def read(
     wanted: Filter,
     max_messages: int | None,
     exit_at_end: bool,
+    isolation_level: IsolationLevel,
     show: Callable[[ConsumerRecord], None],
 ) -> None:
     """Show records until `max_messages`, or with `exit_at_end` up to the current end. Raises OttlaError."""
-    async with Consumer(bootstrap, max_block_s=5.0) as consumer:
+    async with Consumer(bootstrap, isolation_level=isolation_level, max_block_s=5.0) as consumer:
         where = await _chosen(consumer, topic, partitions)
         ends = {
             each: found.offset

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, Literal
 
 import typer
 
@@ -34,9 +34,13 @@ Format = Annotated[
         "%h headers, %% a percent sign; \\n and \\t are supported.",
     ),
 ]
+Isolation = Annotated[
+    Literal["read_committed", "read_uncommitted"],
+    typer.Option(metavar="LEVEL", help="read_uncommitted also prints the records of open and aborted transactions."),
+]
 From = Annotated[
     str,
-    typer.Option("--offset", "-o", help="Where to start: earliest, latest, an offset, or -N for the last N records."),
+    typer.Option("--offset", "-o", help="Where to start: earliest, latest, an offset, or -N for the last N offsets."),
 ]
 # The maximum number of unacknowledged records.
 PENDING_MAX = 10_000
@@ -166,6 +170,7 @@ def consume(
     group: Group = "",
     key: Annotated[str, typer.Option("--key", help="Only records with this key.")] = "",
     grep: Grep = "",
+    isolation_level: Isolation = "read_committed",
     format_: Format = "%v\\n",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
@@ -195,7 +200,11 @@ def consume(
     except re.error as error:
         raise typer.BadParameter(f"{grep!r}: {error}", param_hint="--grep") from None
     if group:
-        common.run(read_with_group(bootstrap, topic, group, wanted, max_messages, show=printer.show))
+        common.run(
+            read_with_group(
+                bootstrap, topic, group, wanted, max_messages, isolation_level=isolation_level, show=printer.show
+            )
+        )
         return
     common.run(
         read(
@@ -206,6 +215,7 @@ def consume(
             wanted=wanted,
             max_messages=max_messages,
             exit_at_end=exit_at_end,
+            isolation_level=isolation_level,
             show=printer.show,
         )
     )

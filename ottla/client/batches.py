@@ -75,13 +75,17 @@ class Batch:
         """The number of records."""
         return self.builder.count
 
-    def sealed(self, compression: Compression) -> bytes:
+    def sealed(self, compression: Compression, *, transactional: bool = False) -> bytes:
         """Return the encoded batch, with its producer identity if it has one."""
         if self.identity is None:
             return self.builder.build(compression=compression)
         producer_id, epoch = self.identity
         return self.builder.build(
-            producer_id=producer_id, producer_epoch=epoch, base_sequence=self.sequence, compression=compression
+            producer_id=producer_id,
+            producer_epoch=epoch,
+            base_sequence=self.sequence,
+            compression=compression,
+            transactional=transactional,
         )
 
     def acknowledged(self, base_offset: int, log_append_time_ms: int) -> None:

@@ -71,12 +71,12 @@ class BrokerLink:
         """Return all requests without a response."""
         return list(self._outstanding.values())
 
-    def send(self, parts: Sequence[InFlightBatch], compression: Compression) -> None:
-        """Queue one request."""
+    def send(self, parts: Sequence[InFlightBatch], compression: Compression, transactional_id: str) -> None:
+        """Queue one request. transactional_id: "" outside of transactions."""
         self._numbers += 1
-        request = pb.ProduceRequest(acks=self._acks, timeout_ms=self._timeout_ms)
+        request = pb.ProduceRequest(acks=self._acks, timeout_ms=self._timeout_ms, transactional_id=transactional_id)
         for queue, batch in parts:
-            batches = batch.sealed(compression)
+            batches = batch.sealed(compression, transactional=bool(transactional_id))
             request.partitions.add(topic=queue.topic, partition=queue.partition, batches=batches)
         self._outstanding[self._numbers] = InFlightRequest(parts, asyncio.get_running_loop().time())
         self._outbox.append(pb.StreamProduceRequest(correlation_id=self._numbers, request=request))

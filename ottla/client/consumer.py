@@ -18,7 +18,7 @@ from ottla.client.group_offsets import GroupOffsets
 from ottla.client.group_session import GroupSession, RebalanceListener
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
 from ottla.client.membership_state import MemberSettings
-from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.offsets import IsolationLevel, OffsetAndTime, OffsetSpec, find_offsets
 from ottla.client.randomness import new_random
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, Positions, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
@@ -51,12 +51,14 @@ class Consumer:
         rebalance_timeout_ms: int | None = None,
         metadata_max_age_ms: int = 30_000,
         auto_offset_reset: Reset = "earliest",
+        isolation_level: IsolationLevel = "read_committed",
         max_buffer_bytes: int = 8 * 1024 * 1024,
         max_block_s: float = 60,
         rng: random.Random | None = None,
     ) -> None:
         """`auto_offset_reset`: where to start when the group has no committed position or the position is no longer in
-        the log. `max_buffer_bytes`: the maximum size of the buffered records of each broker.
+        the log. `max_buffer_bytes`: the maximum size of the buffered records of each broker. `isolation_level`:
+        "read_uncommitted" also returns the records of open and aborted transactions.
 
         The settings for groups have Kafka's names and meanings. `group_instance_id` makes a static member, which may be
         absent for the session timeout without a rebalance. `group_remote_assignor` (uniform or range) selects how the
@@ -67,10 +69,8 @@ class Consumer:
         `max_poll_interval_ms`). Heartbeats continue while the program blocks the event loop. Raises ClientError for
         invalid settings.
         """
-        if auto_offset_reset not in get_args(Reset):
-            raise ClientError(
-                f"auto_offset_reset={auto_offset_reset!r} is invalid; use one of {', '.join(get_args(Reset))}"
-            )
+        _check_choice("auto_offset_reset", auto_offset_reset, get_args(Reset))
+        _check_choice("isolation_level", isolation_level, get_args(IsolationLevel))
         self._view = ClusterView(bootstrap)
         self._background = Background("ottla consumer", self._died)
         self._max_block_s = max_block_s
@@ -82,6 +82,7 @@ class Consumer:
             max_buffer_bytes=max_buffer_bytes,
             rng=rng,
             committed=self._committed,
+            isolation_level=isolation_level,
         )
         self._group: GroupSession | None = None
         self._leaving = self._closed = False
@@ -127,6 +128,12 @@ class Consumer:
     def in_group(self) -> bool:
         """Return whether the consumer has a `group_id`."""
         return self._group is not None
+
+    @property
+    def group_session(self) -> GroupSession:
+        """Internal: lets a transaction commit this consumer's positions. Raises ClientError without a `group_id`."""
+        self._check()
+        return self._require_group()
 
     @property
     def member_id(self) -> str:
@@ -318,9 +325,9 @@ class Consumer:
     def lag(self, where: tuple[str, int]) -> int | None:
         """Return the number of records up to the last known end, or None while that is not known yet."""
         position = self._reader.assigned(TopicPartition(*where))
-        if position.next_offset < 0 or position.high_watermark < 0:
+        if position.next_offset < 0 or position.end_offset < 0:
             return None
-        return max(position.high_watermark - position.next_offset, 0)
+        return max(position.end_offset - position.next_offset, 0)
 
     async def poll(self, timeout_s: float = 1.0, max_records: int = 500) -> list[ConsumerRecord]:
         """Return up to `max_records` as soon as there are any, or an empty list after `timeout_s`.
@@ -353,14 +360,15 @@ class Consumer:
                 if records:
                     return records
                 self._reader.raise_error()
-                left_s = deadline_s - loop.time()
-                if left_s <= 0:
+                if loop.time() >= deadline_s:
                     return []
+                wake_s = deadline_s if self._group is None else min(deadline_s, self._group.next_step_s(loop.time()))
                 try:
-                    async with asyncio.timeout(left_s):
+                    async with asyncio.timeout_at(wake_s):
                         await self._reader.arrived.wait()
                 except TimeoutError:
-                    return []
+                    if wake_s == deadline_s:
+                        return []
         except asyncio.CancelledError:
             self._cancelled_in_poll = True
             raise
@@ -386,7 +394,8 @@ class Consumer:
         """Look up offsets by name, or by a timestamp in milliseconds. Raises BrokerError."""
         if any(self._view.leader(*where).node_id < 0 for where in queries):
             await self._view.refresh(sorted({topic for topic, _ in queries}))
-        return {TopicPartition(*where): found for where, found in (await find_offsets(self._view, queries)).items()}
+        offsets = await find_offsets(self._view, queries, self._reader.isolation_level)
+        return {TopicPartition(*where): offset for where, offset in offsets.items()}
 
     def _check(self) -> None:
         self._background.check()
@@ -411,3 +420,8 @@ class Consumer:
 
     def _died(self, error: BaseException) -> None:
         self._reader.fail(ClientError(f"the consumer stopped working: {error!r}"))
+
+
+def _check_choice(setting: str, value: str, choices: Sequence[str]) -> None:
+    if value not in choices:
+        raise ClientError(f"{setting}={value!r} is invalid; use one of {', '.join(choices)}")

@@ -1,9 +1,9 @@
-"""The connection to a group's coordinator, which moves to another node when its node fails."""
+"""The connection to the coordinator of a group or a transactional id, which moves when its node fails."""
 
 import asyncio
 import random
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, Protocol, TypeVar
+from typing import Literal, NamedTuple, Protocol, TypeVar
 
 import grpc
 import grpc.aio
@@ -19,10 +19,11 @@ FIND_TIMEOUT_S = 2.0
 ATTEMPT_TIMEOUT_S = 2.0
 MAX_WAIT_S = 30.0
 WATCH_S = 1.0
-PAUSE_S = 0.03
+PAUSE_S = 0.005
 PAUSE_MAX_S = 0.3
 
 MOVED = (ErrorCode.NOT_COORDINATOR, ErrorCode.COORDINATOR_NOT_AVAILABLE, ErrorCode.COORDINATOR_LOAD_IN_PROGRESS)
+_RETRIED = (*MOVED, ErrorCode.CONCURRENT_TRANSACTIONS, ErrorCode.UNSTABLE_OFFSET_COMMIT)
 
 
 class _CoordinatorResponse(Protocol):
@@ -32,6 +33,7 @@ class _CoordinatorResponse(Protocol):
 
 Reply = TypeVar("Reply")
 Attempt = Callable[["groups_pb2_grpc.GroupServiceAsyncStub", float], Awaitable[Reply]]
+ChannelAttempt = Callable[[grpc.aio.Channel, float], Awaitable[Reply]]
 
 
 class _MemberWatch(NamedTuple):
@@ -42,11 +44,14 @@ class _MemberWatch(NamedTuple):
 
 
 class CoordinatorLink:
-    """Sends requests to the coordinator of one group, and finds it again after it has moved."""
+    """Sends requests to the coordinator of one group or transactional id, and finds it again after it has moved."""
 
-    def __init__(self, view: ClusterView, group_id: str, rng: random.Random) -> None:
+    def __init__(
+        self, view: ClusterView, key: str, rng: random.Random, kind: Literal["group", "transactional id"] = "group"
+    ) -> None:
         self._view = view
-        self._group_id = group_id
+        self._key = key
+        self._kind = kind
         self._rng = rng
         self._address: str | None = None
         self._watch: _MemberWatch | None = None
@@ -71,6 +76,21 @@ class CoordinatorLink:
         the coordinator refuses the request, and NoBrokerError when there is none for `max_wait_s`, or at once if no
         node has ever responded.
         """
+        return await self.call_on_channel(
+            lambda channel, timeout: attempt(groups_pb2_grpc.GroupServiceStub(channel), timeout),
+            refusal,
+            timeout_s,
+            max_wait_s,
+        )
+
+    async def call_on_channel(
+        self,
+        attempt: ChannelAttempt[Reply],
+        refusal: Callable[[Reply], BrokerError | None],
+        timeout_s: float,
+        max_wait_s: float,
+    ) -> Reply:
+        """Do the same as `call`, for a method of any service."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + max_wait_s
         pause_s = PAUSE_S
@@ -78,29 +98,29 @@ class CoordinatorLink:
             try:
                 return await self._attempt_request(attempt, refusal, timeout_s)
             except ClientError as error:
-                moved = isinstance(error, NoBrokerError) or error.code in MOVED
-                if not moved or not self._view.has_reached_node or loop.time() > deadline_s:
+                is_temporary = isinstance(error, NoBrokerError) or error.code in _RETRIED
+                if not is_temporary or not self._view.has_reached_node or loop.time() > deadline_s:
                     raise
                 self.last_error = error
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
-            pause_s = min(pause_s * 1.5, PAUSE_MAX_S)
+            pause_s = min(pause_s * 1.3, PAUSE_MAX_S)
 
     async def _attempt_request(
-        self, attempt: Attempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float
+        self, attempt: ChannelAttempt[Reply], refusal: Callable[[Reply], BrokerError | None], timeout_s: float
     ) -> Reply:
         address = self._address or await self.find()
         self._address = address
-        stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(self._view.channel(address))
+        channel = self._view.channel(address)
         try:
             if timeout_s > ATTEMPT_TIMEOUT_S:
-                reply = await self._watched(address, attempt(stub, timeout_s))
+                reply = await self._watched(address, attempt(channel, timeout_s))
             else:
-                reply = await attempt(stub, timeout_s)
+                reply = await attempt(channel, timeout_s)
         except grpc.aio.AioRpcError as error:
             self._forget(address)
             if error.code() in UNREACHABLE:
                 raise NoBrokerError(
-                    f"the coordinator of group {self._group_id} at {address}: {plain_reason(error)}"
+                    f"the coordinator of {self._kind} {self._key} at {address}: {plain_reason(error)}"
                 ) from None
             raise BrokerError.of_call(error) from error
         refused = refusal(reply)
@@ -123,6 +143,8 @@ class CoordinatorLink:
             answers.append(await call)
 
         await run_until_first_ends(answered(), self._until_moved(address))
+        if not answers:
+            raise NoBrokerError(f"the call to the coordinator of {self._kind} {self._key} was cancelled")
         return answers[0]
 
     async def _until_moved(self, address: str) -> None:
@@ -134,7 +156,7 @@ class CoordinatorLink:
                 continue
             if found != address:
                 self._forget(address)
-                raise NoBrokerError(f"the coordinator of group {self._group_id} has moved to {found}")
+                raise NoBrokerError(f"the coordinator of {self._kind} {self._key} has moved to {found}")
 
     async def watch_member(self, member_id: str, called: Callable[[], None]) -> None:
         """Keep a call open to the coordinator that answered last, until the call ends.
@@ -145,7 +167,7 @@ class CoordinatorLink:
         if address is None:
             return
         stub: groups_pb2_grpc.GroupServiceAsyncStub = groups_pb2_grpc.GroupServiceStub(self._view.channel(address))
-        call = stub.WatchMember(pb.WatchMemberRequest(group_id=self._group_id, member_id=member_id))
+        call = stub.WatchMember(pb.WatchMemberRequest(group_id=self._key, member_id=member_id))
         self._watch = _MemberWatch(address, call)
         try:
             async for answer in call:
@@ -168,13 +190,18 @@ class CoordinatorLink:
 
     async def find(self) -> str:
         """Return the coordinator's address. Raises BrokerError, NoBrokerError."""
-        request = pb.FindCoordinatorRequest(group_ids=[self._group_id])
+        request = pb.FindCoordinatorRequest()
+        (request.group_ids if self._kind == "group" else request.transactional_ids).append(self._key)
         try:
             reply = await self._view.ask_groups(
                 lambda stub, timeout: stub.FindCoordinator(request, timeout=timeout), timeout_s=FIND_TIMEOUT_S
             )
         except grpc.aio.AioRpcError as error:
             raise BrokerError.of_call(error) from error
+        if not reply.coordinators:
+            # Such a node would also ignore the transactional id in all other requests.
+            message = "a node of release 0.1.0 has no transactions: upgrade all nodes, then raise the metadata level"
+            raise BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_UNSUPPORTED_VERSION, message=message))
         found = reply.coordinators[0]
         if found.HasField("error"):
             raise BrokerError(found.error)

@@ -126,6 +126,25 @@ class UndeliveredError(ClientError):
     code = ErrorCode.UNKNOWN_SERVER_ERROR
 
 
+class TransactionAbortedError(ClientError):
+    """A temporary problem has aborted the transaction, so it has no effect. Run it again with the same producer."""
+
+    code = ErrorCode.TRANSACTION_ABORTABLE
+    retriable = True
+
+
+class ProducerFencedError(ClientError):
+    """The producer has lost its transactional id, usually to a newer one. Its transaction has no effect. Close it."""
+
+    code = ErrorCode.PRODUCER_FENCED
+
+
+class UnknownCommitError(ClientError):
+    """The transaction may or may not be committed, but never in part. Close the producer."""
+
+    code = ErrorCode.REQUEST_TIMED_OUT
+
+
 class RecordTooLargeError(ClientError):
     """A record is larger than the topic's `max.message.bytes`. It was not sent."""
 

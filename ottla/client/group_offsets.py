@@ -40,10 +40,15 @@ class GroupOffsets:
         return self._begun
 
     async def commit(
-        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], who: CommitAs, max_wait_s: float, number: int = 0
+        self,
+        offsets: Mapping[TopicPartition, OffsetAndMetadata],
+        who: CommitAs,
+        max_wait_s: float,
+        number: int = 0,
+        producer: common_pb2.TransactionalProducer | None = None,
     ) -> bool:
         """Commit offsets durably. `number`: from `next_commit_number`. Returns False, without a commit, if a later
-        number was already committed.
+        number was already committed. `producer`: adds the offsets to its transaction instead.
 
         Raises BrokerError for the first failure, NoBrokerError.
         """
@@ -53,6 +58,7 @@ class GroupOffsets:
             member_epoch=who.epoch if who.epoch >= 0 else None,
             member_id=who.member_id,
             group_instance_id=who.instance_id,
+            producer=producer,
             offsets=[
                 pb.OffsetToCommit(
                     topic=where.topic,
@@ -77,14 +83,15 @@ class GroupOffsets:
             return True
 
     async def committed(
-        self, partitions: Collection[TopicPartition] | None, max_wait_s: float
+        self, partitions: Collection[TopicPartition] | None, max_wait_s: float, *, require_stable: bool = False
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
-        """Return the committed offsets, None for partitions without one. `partitions` None: all of the group. Raises
-        BrokerError.
+        """Return the committed offsets, None for partitions without one. `partitions` None: all of the group.
+        `require_stable`: wait for open transactions that have one of them. Raises BrokerError.
         """
         request = pb.FetchOffsetsRequest(
             group_id=self._group_id,
             all=partitions is None,
+            require_stable=require_stable,
             partitions=[
                 common_pb2.TopicPartition(topic=topic, partition=partition) for topic, partition in partitions or ()
             ],

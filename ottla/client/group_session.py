@@ -6,8 +6,9 @@ the program processes the records of an earlier poll.
 
 import asyncio
 import inspect
+import math
 import re
-from collections.abc import Awaitable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, Protocol
 
@@ -25,6 +26,9 @@ from ottla.errors import ErrorCode
 CLOSE_MAX_WAIT_S = 5.0
 COMMIT_MAX_WAIT_S = 30.0
 NEW_TOPIC_S = 1.0
+IDLE_STEP_MIN_S = 0.1
+_STALE_EPOCH = (ErrorCode.STALE_MEMBER_EPOCH, ErrorCode.ILLEGAL_GENERATION)
+"""A commit in a transaction gets the second code."""
 
 
 class RebalanceListener(Protocol):
@@ -134,6 +138,10 @@ class GroupSession:
         member = self.membership
         changes = self._subscribed and (not member.state.member_id or member.state.has_change)
         return changes or member.refusal is not None or self._commit_due(now_s)
+
+    def next_step_s(self, now_s: float) -> float:
+        """Return when a waiting poll must call `step`, so that positions are committed although no records arrive."""
+        return max(self._next_commit_s, now_s + IDLE_STEP_MIN_S) if self.auto_commits else math.inf
 
     def _commit_due(self, now_s: float) -> bool:
         return self._commit_every_s is not None and now_s >= self._next_commit_s
@@ -257,40 +265,63 @@ class GroupSession:
         self, partitions: Collection[TopicPartition], max_wait_s: float = COMMIT_MAX_WAIT_S
     ) -> dict[TopicPartition, OffsetAndMetadata | None]:
         """Return the committed offsets of partitions. Raises BrokerError, NoBrokerError."""
-        return await self.offsets.committed(partitions, max_wait_s)
+        return await self.offsets.committed(partitions, max_wait_s, require_stable=True)
 
     async def _commit(
         self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
     ) -> None:
-        if not offsets:
-            return
+        send = partial(self.offsets.commit, offsets, max_wait_s=max_wait_s, number=number)
+        if offsets and await self.commit_as_member(offsets, max_wait_s, send):
+            self.note_committed(offsets)
+
+    def note_committed(self, offsets: Mapping[TopicPartition, OffsetAndMetadata]) -> None:
+        """Remember that the group has these offsets."""
+        for where, committed in offsets.items():
+            self._sent_offsets[where] = committed.offset
+            self._reader.uncommitted.note_committed(where, committed.offset)
+
+    @property
+    def auto_commits(self) -> bool:
+        """Whether polls commit positions."""
+        return self._commit_every_s is not None
+
+    def offsets_for_transaction(self) -> dict[TopicPartition, OffsetAndMetadata]:
+        """Return the changed positions. Raises ClientError unless they cover all records that the program has got."""
+        uncommitted = self._reader.uncommitted
+        if uncommitted.is_rewound:
+            raise ClientError("an aborted transaction has rewound the consumer: poll again before the next commit")
+        if (lost := uncommitted.lost_partition) is not None:
+            raise NotMemberError(f"{lost.topic}-{lost.partition} was revoked before its records were committed")
+        return self._uncommitted()
+
+    def rewind(self, *, to_committed: bool = False) -> None:
+        """Let polls return the uncommitted records again; see `PartitionReader.rewind`."""
+        self._reader.rewind(to_committed=to_committed)
+
+    async def commit_as_member(
+        self, partitions: Collection[TopicPartition], max_wait_s: float, send: Callable[[CommitAs], Awaitable[bool]]
+    ) -> bool:
+        """Send a commit with the member's current epoch, and return the result. Raises the errors of `commit`."""
         if not self._may_commit:
             raise NotMemberError(
                 f"this consumer is not a member of group {self.membership.settings.group_id} at the moment, so other "
                 f"members may read its partitions; call poll first"
             )
-        accepted = await self._commit_as_member(offsets, max_wait_s, number)
-        if accepted:
-            self._sent_offsets |= {where: each.offset for where, each in offsets.items()}
-
-    async def _commit_as_member(
-        self, offsets: Mapping[TopicPartition, OffsetAndMetadata], max_wait_s: float, number: int
-    ) -> bool:
         member = self.membership
         state, instance_id = member.state, member.settings.instance_id
         while True:
             who = CommitAs(state.epoch, state.member_id, instance_id) if self._subscribed else CommitAs()
             try:
-                return await self.offsets.commit(offsets, who, max_wait_s, number)
+                return await send(who)
             except BrokerError as error:
                 if not self._subscribed:
                     raise
                 # The coordinator may have just moved this member to its next epoch. Offsets of partitions that were
                 # released since must not be committed: their new owner may have committed higher ones.
                 if (
-                    error.code != ErrorCode.STALE_MEMBER_EPOCH
+                    error.code not in _STALE_EPOCH
                     or not await member.learns_epoch_after(who.member_id, who.epoch, max_wait_s)
-                    or not state.owned.issuperset(offsets)
+                    or not state.owned.issuperset(partitions)
                 ):
                     member.beat_now()
                     raise

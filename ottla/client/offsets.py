@@ -2,12 +2,18 @@
 
 from collections.abc import Mapping
 from enum import Enum
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.retrying import retry_while_unavailable
 from ottla.v1 import log_pb2 as pb
+
+IsolationLevel = Literal["read_committed", "read_uncommitted"]
+ISOLATION_LEVELS = {
+    "read_committed": pb.ISOLATION_LEVEL_READ_COMMITTED,
+    "read_uncommitted": pb.ISOLATION_LEVEL_READ_UNCOMMITTED,
+}
 
 
 class OffsetSpec(Enum):
@@ -33,25 +39,29 @@ _SPECS = {
 
 
 async def find_offsets(
-    view: ClusterView, queries: Mapping[tuple[str, int], OffsetSpec | int]
+    view: ClusterView,
+    queries: Mapping[tuple[str, int], OffsetSpec | int],
+    isolation_level: IsolationLevel = "read_uncommitted",
 ) -> dict[tuple[str, int], OffsetAndTime]:
-    """Look up offsets at each leader, and retry while leaders change.
+    """Look up offsets at each leader, and retry while leaders change. By default, a log ends at its high watermark.
 
     Raises BrokerError for the first failure, NoBrokerError.
     """
     topics = sorted({topic for topic, _ in queries})
-    return await retry_while_unavailable(view, topics, lambda: _find_once(view, queries))
+    return await retry_while_unavailable(view, topics, lambda: _find_once(view, queries, isolation_level))
 
 
 async def _find_once(
-    view: ClusterView, queries: Mapping[tuple[str, int], OffsetSpec | int]
+    view: ClusterView, queries: Mapping[tuple[str, int], OffsetSpec | int], isolation_level: IsolationLevel
 ) -> dict[tuple[str, int], OffsetAndTime]:
     by_node: dict[int, pb.ListOffsetsRequest] = {}
     for (topic, partition), wanted in queries.items():
         leader = view.leader(topic, partition)
         if leader.node_id < 0:
             raise view.errors.get(topic) or NoBrokerError(f"{topic}-{partition} has no leader at the moment")
-        request = by_node.setdefault(leader.node_id, pb.ListOffsetsRequest())
+        request = by_node.setdefault(
+            leader.node_id, pb.ListOffsetsRequest(isolation_level=ISOLATION_LEVELS[isolation_level])
+        )
         query = request.queries.add(topic=topic, partition=partition)
         if isinstance(wanted, OffsetSpec):
             query.spec = _SPECS[wanted]

@@ -4,6 +4,7 @@ import asyncio
 import random
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from functools import partial
 from types import TracebackType
 from typing import Literal, Self
 
@@ -29,6 +30,9 @@ from ottla.client.records import BYTES, checked_headers_size, no_bytes
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.sender import Sender, SenderSettings
 from ottla.client.tracing.context import RECEIVED, tracing
+from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
+from ottla.client.transactions.manager import TransactionManager
+from ottla.client.transactions.transaction import GroupConsumer, Transaction, outside_transaction
 from ottla.client.unreported_failures import UnreportedFailures
 from ottla.clock import wall_ms
 from ottla.durations import Duration
@@ -62,6 +66,8 @@ class Producer:
         *,
         acks: Literal["all", "leader", "none"] = "all",
         idempotent: bool | None = None,
+        transactional_id: str | None = None,
+        transaction_timeout_ms: int = 60_000,
         compression: CompressionName = "none",
         linger_ms: float = 2,
         batch_size: int = 128 * 1024,
@@ -73,15 +79,10 @@ class Producer:
         rng: random.Random | None = None,
     ) -> None:
         """`idempotent`: on by default with acks "all". `linger_ms`: how long to wait for a full batch. `batch_size`,
-        `buffer_memory`: in bytes. `partitioner`: (key, number of partitions) -> partition. Raises ClientError for
-        invalid settings.
+        `buffer_memory`: in bytes. `partitioner`: (key, number of partitions) -> partition. `transactional_id`: enables
+        `transaction`, and fences earlier producers with this id. Raises ClientError for invalid settings.
         """
-        if acks not in _ACKS:
-            raise ClientError(f"acks={acks!r} is invalid; use one of {', '.join(_ACKS)}")
-        if compression not in _CODECS:
-            raise ClientError(f"compression={compression!r} is invalid; use one of {', '.join(_CODECS)}")
-        if idempotent and acks != "all":
-            raise ClientError(f"an idempotent producer needs acks='all', not {acks!r}")
+        _check_settings(acks, compression, idempotent, transactional_id)
         rng = rng or new_random()
         self._view = ClusterView(bootstrap)
         self._background = Background("ottla producer", self._died)
@@ -103,12 +104,21 @@ class Producer:
             compression=_CODECS[compression],
             acks=_ACKS[acks],
             idempotent=acks == "all" if idempotent is None else idempotent,
+            transactional_id=transactional_id or "",
         )
         self._plain = settings.compression is Compression.NONE
         self._sender = Sender(self._view, settings, self._background, self._finished, self.unreported, rng)
         self._delayed = DelayedSender(self._view, self._background, self.unreported, delivery_timeout_s)
         self._delayed.on_finished.add(self._finished)
         self._sticky = StickyPartitioner(self._sender, rng)
+        self._transactions: TransactionManager | None = None
+        if transactional_id is not None:
+            client = TransactionCoordinatorClient(
+                self._view, transactional_id, transaction_timeout_ms, max_block_s, rng
+            )
+            self._transactions = TransactionManager(client, self._sender)
+            # The commit reports failed records.
+            self.unreported.end()
         self.is_traced = True
         """Whether `send` adds the current trace context."""
 
@@ -130,6 +140,8 @@ class Producer:
         try:
             await self._until_answered(lambda: self._view.refresh([]))
             await self._until_answered(self._sender.start)
+            if self._transactions is not None:
+                await self._transactions.coordinator.init_producer()
         except BaseException:
             await self.stop()
             raise
@@ -162,6 +174,20 @@ class Producer:
             self.unreported.end()
         await self.stop()
 
+    def transaction(self, consumer: GroupConsumer | None = None) -> Transaction:
+        """Return a transaction for `async with`. The end of the block commits; an exception or cancellation aborts.
+
+        The transaction also commits the positions of `consumer`, after all records that it has returned. An abort
+        rewinds the consumer, so that it returns them again.
+
+        After TransactionAbortedError, run the transaction again. After ProducerFencedError or UnknownCommitError, close
+        the producer. Any other error has aborted the transaction, and would occur again.
+        """
+        self._check_open()
+        if self._transactions is None:
+            raise ClientError("this producer has no transactions; create it with Producer(..., transactional_id=...)")
+        return Transaction(self._transactions, None if consumer is None else consumer.group_session, self._prepare)
+
     async def send(
         self,
         topic: str,
@@ -182,12 +208,41 @@ class Producer:
         Raises BrokerError (unknown topic), BufferFullError, RecordTooLargeError, NoPartitionError, ClosedError, and
         TypeError for anything but bytes. The record is then not queued, and others are not affected.
         """
+        if self._transactions is not None:
+            raise outside_transaction(topic)
         due = DeliveryTime.of(deliver_at, delay)
         size = self.checked_size(key, value, headers)
         # This is `is_active` without a call.
         if self.is_traced and (tracing.spans is not None or RECEIVED.get()):
             headers = tracing.headers(topic, headers)
             size = self.checked_size(key, value, headers)
+        # Most records need not wait, and a coroutine for each of them would cost processor time.
+        if topic in self._view.topics and self.used_memory < self.buffer_memory:
+            try:
+                self.check_fits(topic, partition, size)
+            except OUTDATED:
+                await self._wait_until_fits(topic, partition, size)
+        else:
+            await self._wait_until_fits(topic, partition, size)
+        return self._append(topic, size, key, value, partition, headers, timestamp_ms, due)
+
+    async def _prepare(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        partition: int | None,
+        headers: Sequence[Header],
+        timestamp_ms: int | None,
+    ) -> Callable[[], Delivery]:
+        size = self.checked_size(key, value, headers)
+        if self.is_traced and tracing.is_active:
+            headers = tracing.headers(topic, headers)
+            size = self.checked_size(key, value, headers)
+        await self._wait_until_fits(topic, partition, size)
+        return partial(self._append, topic, size, key, value, partition, headers, timestamp_ms, None)
+
+    async def _wait_until_fits(self, topic: str, partition: int | None, size: int) -> None:
         if topic not in self._view.topics:
             await self.learn_of(topic)
         try:
@@ -197,7 +252,6 @@ class Producer:
             self.check_fits(topic, partition, size)
         if self.used_memory >= self.buffer_memory:
             await self._await_room()
-        return self._append(topic, size, key, value, partition, headers, timestamp_ms, due)
 
     def send_now(
         self,
@@ -405,6 +459,17 @@ class Producer:
         self._abandon(ClientError(f"the producer stopped working: {error!r}"))
         self._settled.set()
         self._room.set()
+
+
+def _check_settings(acks: str, compression: str, idempotent: bool | None, transactional_id: str | None) -> None:
+    if acks not in _ACKS:
+        raise ClientError(f"acks={acks!r} is invalid; use one of {', '.join(_ACKS)}")
+    if compression not in _CODECS:
+        raise ClientError(f"compression={compression!r} is invalid; use one of {', '.join(_CODECS)}")
+    if idempotent and acks != "all":
+        raise ClientError(f"an idempotent producer needs acks='all', not {acks!r}")
+    if transactional_id is not None and (acks != "all" or idempotent is False):
+        raise ClientError(f"transactions do not work with acks={acks!r} and idempotent={idempotent}; omit both")
 
 
 def _raised_limit(topic: str, size: int) -> str:

@@ -3,7 +3,8 @@
 A batch gets its sequence number when it is first sent, and keeps it in retries, so that the broker can detect
 duplicates (KIP-98). A partition moves to the next producer epoch only when the broker definitely lacks earlier batches
 (KIP-360). The broker then refuses late arrivals from an earlier epoch. A batch that may be in the log is never sent in
-the next epoch: it fails with UnknownOutcomeError.
+the next epoch: it fails with UnknownOutcomeError. In a transaction only the coordinator changes the epoch, so such a
+gap fails the transaction.
 """
 
 import asyncio
@@ -38,6 +39,7 @@ REFRESH_PAUSE_S = 0.005
 REFRESH_PAUSE_MAX_S = 0.25
 RETRY_PAUSE_S = 0.02
 RETRY_PAUSE_MAX_S = 0.5
+TRANSACTION_PAUSE_S = 0.005
 TICK_S = 0.1
 NO_ANSWER = (NoBrokerError, AuthenticationError, grpc.aio.AioRpcError)
 """Transient errors of a node, of a proxy in front of it, or of a token that is being renewed. They are retried until
@@ -69,6 +71,7 @@ class SenderSettings(msgspec.Struct, frozen=True, kw_only=True):
     compression: Compression
     acks: "pb.Acks.ValueType"
     idempotent: bool
+    transactional_id: str = ""
 
 
 class Sender:
@@ -98,6 +101,31 @@ class Sender:
         self._wake = asyncio.Event()
         self._stale = asyncio.Event()
         self._identity: tuple[int, int] | None = None
+        self._linger_s = settings.linger_s
+        self._settled = asyncio.Event()
+        self.failure: Exception | None = None
+        """The error of the first batch that has failed since `begin_transaction`."""
+
+    def begin_transaction(self, producer_id: int, epoch: int) -> None:
+        """Send with a new epoch, and with new queues, which late responses of earlier transactions do not affect."""
+        assert self.idle, "the last transaction has delivered or abandoned its batches"
+        self._queues.clear()
+        self._identity, self._linger_s, self.failure = (producer_id, epoch), self._settings.linger_s, None
+
+    @property
+    def has_records(self) -> bool:
+        """Whether a record was queued since `begin_transaction`."""
+        return bool(self._queues)
+
+    async def flush_transaction(self) -> None:
+        """Send all batches at once and wait for their acknowledgements. Raises the first failure."""
+        self._linger_s = 0.0
+        self._wake.set()
+        while self.failure is None and not self.idle:
+            self._settled.clear()
+            await self._settled.wait()
+        if self.failure is not None:
+            raise self.failure
 
     def queue(self, topic: str, partition: int) -> PartitionQueue:
         """Return the queue of a partition, and create it when needed."""
@@ -126,7 +154,9 @@ class Sender:
     def abandon(self, error: Exception) -> None:
         """Fail all records that are not acknowledged yet."""
         for queue in tuple(self._busy):
-            for batch in (*queue.in_flight, *queue.waiting):
+            # With nothing in flight, removing a batch does not cause a retry of the others.
+            queue.rewind()
+            for batch in tuple(queue.waiting):
                 batch.failed(error)
                 self._done(queue, batch)
 
@@ -143,7 +173,7 @@ class Sender:
 
     async def start(self) -> None:
         """Get a producer id, and start to send in the background."""
-        if self._settings.idempotent:
+        if self._settings.idempotent and not self._settings.transactional_id:
             try:
                 self._identity = await self._new_identity()
             except grpc.aio.AioRpcError as error:
@@ -173,7 +203,7 @@ class Sender:
         next_s: float | None = None
         by_node: dict[int, list[PartitionQueue]] = {}
         for queue in self._busy:
-            ready_s = queue.ready_at_s(self._settings.linger_s, self._settings.batch_size)
+            ready_s = queue.ready_at_s(self._linger_s, self._settings.batch_size)
             if ready_s is None:
                 continue
             leader = self._view.leader(queue.topic, queue.partition)
@@ -200,7 +230,7 @@ class Sender:
             size = 0
             again = []
             for queue in pending:
-                ready_s = queue.ready_at_s(self._settings.linger_s, self._settings.batch_size)
+                ready_s = queue.ready_at_s(self._linger_s, self._settings.batch_size)
                 if ready_s is None or ready_s > now_s:
                     continue
                 if parts and size + queue.waiting[0].size > self._settings.max_request_size:
@@ -211,7 +241,7 @@ class Sender:
                 size += batch.size
                 again.append(queue)
             if parts:
-                link.send(parts, self._settings.compression)
+                link.send(parts, self._settings.compression, self._settings.transactional_id)
             pending = again
 
     def _link(self, node_id: int) -> BrokerLink:
@@ -267,6 +297,9 @@ class Sender:
     def _done(self, queue: PartitionQueue, batch: Batch) -> None:
         queue.finished(batch)
         self._finished(batch)
+        if self._settings.transactional_id and self._queues.get((queue.topic, queue.partition)) is queue:
+            self.failure = self.failure or batch.error
+            self._settled.set()
         if queue.all_refused:
             self._resend(queue)
         if not queue.in_flight and not queue.waiting:
@@ -292,6 +325,9 @@ class Sender:
         first = queue.in_flight[0]
         queue.rewind()
         pause_s = min(RETRY_PAUSE_S * 2**queue.failures, RETRY_PAUSE_MAX_S)
+        if self._settings.transactional_id:
+            # The leader may wait for a new transaction coordinator, and no metadata of this topic will announce it.
+            pause_s = min(TRANSACTION_PAUSE_S * (queue.failures + 1), RETRY_PAUSE_MAX_S)
         queue.failures += 1
         now_s = asyncio.get_running_loop().time()
         queue.not_before_s = now_s + pause_s * (0.5 + self._rng.random())
@@ -299,8 +335,11 @@ class Sender:
         cause = first.cause
         if isinstance(cause, BrokerError) and cause.code in _NEW_IDENTITY_NEEDED:
             # No earlier batch is left to send, so the gap before this batch will stay.
-            queue.on_hold = True
-            self._background.spawn(self._start_over(queue))
+            if self._settings.transactional_id:
+                self.abandon(cause)
+            else:
+                queue.on_hold = True
+                self._background.spawn(self._start_over(queue))
         else:
             self._stale.set()
         self._wake.set()

@@ -9,8 +9,10 @@ from ottla.client.errors import BrokerError, ClientError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.errors import ErrorCode, OttlaError
-from ottla.records.batch import CONTROL_BIT, iter_headers
+from ottla.records.batch import iter_headers
 from ottla.records.record import Record, decode_batch
+from ottla.records.stream import end_offset
+from ottla.records.transactions import AbortedBatches, AbortedTransaction, marker_at
 from ottla.v1 import admin_pb2 as pb
 
 
@@ -141,12 +143,13 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
     seen: dict[int, list[range]] = {}
     for copy in copies:
         offset = copy.log.log_start_offset
+        aborted = await _aborted_batches(admin, copy)
         by_epoch: dict[int, range] = {}
         while data := await admin.read_stray_log(copy.node_id, copy.log.folder, offset):
             records = []
             for position, header in iter_headers(data):
                 epoch = header.partition_leader_epoch
-                if not header.attributes & CONTROL_BIT:
+                if not header.is_control and header not in aborted:
                     records += [
                         record
                         for record in decode_batch(data, position)
@@ -159,3 +162,23 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
             yield records
         for epoch, offsets in by_epoch.items():
             seen.setdefault(epoch, []).append(offsets)
+
+
+async def _aborted_batches(admin: Admin, copy: StrayLogCopy) -> AbortedBatches:
+    """Find the transactions that a copy shows as aborted. One without a marker may have been committed."""
+    aborted: list[AbortedTransaction] = []
+    first_offsets: dict[int, int] = {}
+    offset = copy.log.log_start_offset
+    while data := await admin.read_stray_log(copy.node_id, copy.log.folder, offset):
+        for position, header in iter_headers(data):
+            if (marker := marker_at(data, position, header)) is not None:
+                first_offset = first_offsets.pop(header.producer_id, header.base_offset)
+                if not marker.commit:
+                    aborted.append(AbortedTransaction(header.producer_id, first_offset, header.base_offset))
+            elif header.is_control:
+                # Compaction has emptied the marker.
+                first_offsets.pop(header.producer_id, None)
+            elif header.is_transactional:
+                first_offsets.setdefault(header.producer_id, header.base_offset)
+        offset = end_offset(data)
+    return AbortedBatches(aborted)

@@ -48,7 +48,7 @@ class MemoryChannels:
         if service is None:
             raise NotSimulatedError(
                 f"the in-memory cluster of TestApp supports producers, outboxes and the creation of topics, but not "
-                f"{method}: to test consumers and other clients, use the fixture `ottla_cluster`"
+                f"{method}: to test consumers, transactions and other clients, use the fixture `ottla_cluster`"
             )
 
         async def serve() -> Any:

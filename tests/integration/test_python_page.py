@@ -8,7 +8,9 @@ from typing import Any
 
 import pytest
 
+from ottla import sync
 from ottla.local.cluster import LocalCluster
+from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
@@ -36,3 +38,10 @@ def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytes
     assert "mail to b'anna'" in said
     assert "b'one pear'" in said or "partition=" in said
     assert "exists" in said
+    with sync.Consumer(cluster.bootstrap) as consumer:
+        consumer.assign(consumer.partitions_of("invoices"))
+        invoices: list[bytes | None] = []
+        while b"invoice for one plum" not in invoices:
+            records = consumer.poll(LIMIT_S)
+            assert records
+            invoices += [record.value for record in records]

@@ -41,7 +41,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
     made.add_argument("--max-messages", type=int)
     made.add_argument("--timeout-ms", type=int)
     made.add_argument("--group")
-    made.add_argument("--isolation-level", help=IGNORED)
+    made.add_argument("--isolation-level", help="read_committed, or read_uncommitted (the default, as in Kafka).")
     for name in ("--property", "--formatter-property"):
         made.add_argument(name, dest="property", action="append", metavar="KEY=VALUE")
     for name in ("--consumer-property", "--command-property"):
@@ -84,6 +84,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
         "group_id": group,
         "auto_offset_reset": RESETS[reset],
         "enable_auto_commit": commits == "true",
+        "isolation_level": asked.isolation_level or given.get("isolation.level", "read_uncommitted"),
         "max_block_s": 10.0,
     }
     perform(asked, lambda listeners: _consume(listeners, asked, settings))

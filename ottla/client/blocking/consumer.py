@@ -9,6 +9,8 @@ from ottla.client.blocking.background_loop import background, made
 from ottla.client.blocking.method import blocking
 from ottla.client.consumer import Consumer as AsyncConsumer
 from ottla.client.fetching.partition_reader import Reset, Start
+from ottla.client.group_session import GroupSession
+from ottla.client.offsets import IsolationLevel
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 
@@ -32,6 +34,7 @@ class Consumer:
         rebalance_timeout_ms: int | None = None,
         metadata_max_age_ms: int = 30000,
         auto_offset_reset: Reset = "earliest",
+        isolation_level: IsolationLevel = "read_committed",
         max_buffer_bytes: int = 8 * 1024 * 1024,
         max_block_s: float = 60,
         rng: random.Random | None = None,
@@ -51,6 +54,7 @@ class Consumer:
                 rebalance_timeout_ms=rebalance_timeout_ms,
                 metadata_max_age_ms=metadata_max_age_ms,
                 auto_offset_reset=auto_offset_reset,
+                isolation_level=isolation_level,
                 max_buffer_bytes=max_buffer_bytes,
                 max_block_s=max_block_s,
                 rng=rng,
@@ -100,6 +104,11 @@ class Consumer:
     def last_error(self) -> Exception | None:
         """The last error, which may explain why no records arrive."""
         return self._client.last_error
+
+    @property
+    def group_session(self) -> GroupSession:
+        """Internal: lets a transaction commit this consumer's positions."""
+        return self._client.group_session
 
     commit = blocking(AsyncConsumer.commit)
 

@@ -54,6 +54,7 @@ class Handover:
         self._waiting = 0
         self._awake = False
         self._closed = False
+        self._refusal: Exception | None = None
         process_channels.started(self)
 
     @property
@@ -116,6 +117,16 @@ class Handover:
         process_channels.stopped(self)
         await self._producer.stop()
 
+    def hand_over_all(self) -> Exception | None:
+        """Pass all queued records on. Returns the error of a record that the producer has refused since the last call.
+
+        It runs in the producer's loop without a pause, so that no cancellation leaves records for the next transaction.
+        """
+        while self._queue:
+            self._take_some()
+        refusal, self._refusal = self._refusal, None
+        return refusal
+
     async def _take_all(self) -> None:
         while self._queue:
             self._take_some()
@@ -177,6 +188,7 @@ class Handover:
             delivery = self._producer.send_now(*record[1:])
         except Exception as error:  # noqa: BLE001 - the future reports it
             future.refused(error)
+            self._refusal = error
             return False
         batch = delivery.batch
         if batch not in self._sent:

@@ -10,11 +10,13 @@ from typing import Literal, Self
 from ottla.client.batches import RecordMetadata
 from ottla.client.blocking.background_loop import background
 from ottla.client.blocking.handover import Handover
+from ottla.client.blocking.transaction import Transaction
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.producer import OUTDATED, CompressionName
 from ottla.client.producer import Producer as AsyncProducer
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
+from ottla.client.transactions.transaction import GroupConsumer, outside_transaction
 from ottla.durations import Duration
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header
@@ -32,6 +34,8 @@ class Producer:
         *,
         acks: Literal["all", "leader", "none"] = "all",
         idempotent: bool | None = None,
+        transactional_id: str | None = None,
+        transaction_timeout_ms: int = 60_000,
         compression: CompressionName = "none",
         linger_ms: float = 2,
         batch_size: int = 128 * 1024,
@@ -47,6 +51,8 @@ class Producer:
                 bootstrap,
                 acks=acks,
                 idempotent=idempotent,
+                transactional_id=transactional_id,
+                transaction_timeout_ms=transaction_timeout_ms,
                 compression=compression,
                 linger_ms=linger_ms,
                 batch_size=batch_size,
@@ -60,6 +66,7 @@ class Producer:
 
         self._producer = background.run_blocking(start())
         self._records = Handover(self._producer, background.loop)
+        self._is_transactional = transactional_id is not None
 
     def __enter__(self) -> Self:
         return self
@@ -71,6 +78,10 @@ class Producer:
             # The exception in the block is the cause; an error of `close` must not replace it.
             self._producer.unreported.end()
         self.close()
+
+    def transaction(self, consumer: GroupConsumer | None = None) -> Transaction:
+        """Return a transaction for `with`; see `ottla.Producer.transaction`."""
+        return Transaction(self._producer.transaction(consumer), self._records, self._send)
 
     def send(
         self,
@@ -88,7 +99,20 @@ class Producer:
 
         Waits like `ottla.Producer.send`, for the topic's metadata and for buffer space, and raises the same errors.
         """
-        due = DeliveryTime.of(deliver_at, delay)
+        if self._is_transactional:
+            raise outside_transaction(topic)
+        return self._send(topic, key, value, partition, headers, timestamp_ms, DeliveryTime.of(deliver_at, delay))
+
+    def _send(
+        self,
+        topic: str,
+        key: bytes | None,
+        value: bytes | None,
+        partition: int | None,
+        headers: Sequence[Header],
+        timestamp_ms: int | None,
+        due: DeliveryTime | None = None,
+    ) -> "Future[RecordMetadata]":
         if tracing.is_active:
             self._producer.checked_size(key, value, headers)
             headers = tracing.headers(topic, headers)

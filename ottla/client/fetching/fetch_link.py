@@ -8,6 +8,7 @@ import grpc
 import grpc.aio
 
 from ottla.client.errors import NoBrokerError, plain_reason
+from ottla.client.offsets import ISOLATION_LEVELS, IsolationLevel
 from ottla.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
@@ -24,12 +25,20 @@ class FetchLink:
     """Sends subscriptions and receives records, limited by the granted credit."""
 
     def __init__(
-        self, node_id: int, address: str, channel: grpc.aio.Channel, credit_bytes: int, fetched: Fetched, broken: Broken
+        self,
+        node_id: int,
+        address: str,
+        channel: grpc.aio.Channel,
+        credit_bytes: int,
+        fetched: Fetched,
+        broken: Broken,
+        isolation_level: IsolationLevel = "read_committed",
     ) -> None:
         self.node_id = node_id
         self._node = f"node {node_id} at {address}"
         self._stub: log_pb2_grpc.LogServiceAsyncStub = log_pb2_grpc.LogServiceStub(channel)
         self._credit_bytes = credit_bytes
+        self._isolation_level = ISOLATION_LEVELS[isolation_level]
         self._fetched = fetched
         self._broken = broken
         self._subscribe: dict[tuple[str, int], pb.FetchPartition] = {}
@@ -100,6 +109,7 @@ class FetchLink:
             subscribe=[self._subscribe.pop(each) for each in list(islice(self._subscribe, room))],
             unsubscribe=left,
             credit_bytes=credit + self._returned_bytes,
+            isolation_level=self._isolation_level,
         )
         self._returned_bytes = 0
         if self._subscribe or self._unsubscribe:

@@ -22,7 +22,8 @@ from ottla.client.errors import (
     UnreadableRecordsError,
 )
 from ottla.client.fetching.fetch_link import FetchLink
-from ottla.client.offsets import OffsetSpec, find_offsets
+from ottla.client.fetching.uncommitted_records import UncommittedRecords
+from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
@@ -43,7 +44,7 @@ PartitionRecords = tuple[TopicPartition, Sequence[Record]]
 class ReadPosition(msgspec.Struct):
     """The position in a partition. next_offset is the next record to return, -1 while it must be looked up: by `spec`,
     or from the group's committed offsets if `committed` is set. subscription_id: that of the present subscription. Data
-    of earlier ones may still arrive, and begin at another offset.
+    of earlier ones may still arrive, and begin at another offset. end_offset: of the log, for the isolation level.
     """
 
     next_offset: int
@@ -51,7 +52,7 @@ class ReadPosition(msgspec.Struct):
     committed: bool = False
     link: FetchLink | None = None
     subscription_id: int = 0
-    high_watermark: int = -1
+    end_offset: int = -1
     paused: bool = False
 
     def end_subscription(self) -> None:
@@ -87,6 +88,7 @@ class PartitionReader:
         max_buffer_bytes: int,
         rng: random.Random,
         committed: Committed,
+        isolation_level: IsolationLevel = "read_committed",
     ) -> None:
         self._view = view
         self._background = background
@@ -94,6 +96,8 @@ class PartitionReader:
         self._max_buffer_bytes = max_buffer_bytes
         self._rng = rng
         self._committed = committed
+        self.isolation_level: IsolationLevel = isolation_level
+        self.uncommitted = UncommittedRecords()
         self._links: dict[int, FetchLink] = {}
         self._chunks: deque[_Chunk] = deque()
         self._subscriptions = 0
@@ -107,6 +111,7 @@ class PartitionReader:
         """Fetch these partitions, and no others. New ones start at `start`."""
         for gone in set(self.positions) - set(wanted):
             self._unsubscribe(gone, self.positions.pop(gone))
+            self.uncommitted.note_unassigned(gone)
         for where in wanted:
             if where not in self.positions:
                 self.positions[where] = self._read_position(start)
@@ -119,7 +124,15 @@ class PartitionReader:
         paused = position.paused
         self.positions[where] = self._read_position(start)
         self.positions[where].paused = paused
+        self.uncommitted.is_rewound = False
         self._lost.set()
+
+    def rewind(self, *, to_committed: bool = False) -> None:
+        """Return the uncommitted records again. to_committed: ask the group, because they may be committed by now."""
+        former, self.uncommitted = self.uncommitted, UncommittedRecords()
+        for where, offsets in former.offsets.items():
+            self.seek(where, "committed" if to_committed else offsets.start)
+        self.uncommitted.is_rewound = bool(former.offsets or former.lost_partition or former.is_rewound)
 
     def pause(self, where: TopicPartition) -> None:
         """Return no records of a partition. Received ones stay until other partitions need their memory."""
@@ -154,6 +167,7 @@ class PartitionReader:
         """Return received records, in order within each partition. A partition may occur several times."""
         taken: list[PartitionRecords] = []
         left = max_records
+        self.uncommitted.is_rewound = False
         paused: list[_Chunk] = []
         while self._chunks and left > 0:
             chunk = self._chunks[0]
@@ -166,6 +180,7 @@ class PartitionReader:
                 continue
             if records := self._take_from_chunk(chunk, position, left):
                 left -= len(records)
+                self.uncommitted.note_returned(chunk.where, records[0].offset, records[-1].offset)
                 taken.append((chunk.where, records))
         if paused:
             self._keep_paused(paused)
@@ -268,7 +283,8 @@ class PartitionReader:
         if update.HasField("error"):
             self._failed(where, position, BrokerError(update.error))
             return
-        position.high_watermark = update.high_watermark
+        ends_at_stable = self.isolation_level == "read_committed" and update.HasField("last_stable_offset")
+        position.end_offset = update.last_stable_offset if ends_at_stable else update.high_watermark
         if size:
             records = decode_batches(update.batches)
             self._chunks.append(_Chunk(where, link, update.subscription_id, size, records, update.next_offset))
@@ -318,7 +334,7 @@ class PartitionReader:
                 for where, position in unknown.items()
                 if position.next_offset < 0 and position.spec is not None
             }
-            found = await find_offsets(self._view, queries) if queries else {}
+            found = await find_offsets(self._view, queries, self.isolation_level) if queries else {}
         except (BrokerError, grpc.aio.AioRpcError) as error:
             if isinstance(error, BrokerError) and not error.retriable:
                 self.fail(error)
@@ -371,6 +387,7 @@ class PartitionReader:
                 self._max_buffer_bytes,
                 self._fetched,
                 self._broken,
+                self.isolation_level,
             )
             self._links[leader.node_id] = link
             self._background.spawn(link.run_fetch_stream())

@@ -1,6 +1,7 @@
 """Which copy of a stray log is restored."""
 
 import asyncio
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -8,6 +9,7 @@ from ottla.client.errors import ClientError
 from ottla.client.stray_logs import StrayLogCopy, copies_to_restore, unique_records
 from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
+from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.v1 import admin_pb2 as pb
 
 
@@ -54,3 +56,21 @@ def test_the_records_of_all_truncations_are_restored_once_and_in_order() -> None
         return [record.value async for page in pages for record in page]
 
     assert asyncio.run(restored()) == [b"0/2", b"0/3", b"0/4", b"7/2", b"7/3"]
+
+
+def test_aborted_records_are_not_restored() -> None:
+    batches: list[bytearray] = []
+    for value in (b"committed", b"aborted", b"undecided"):
+        builder = BatchBuilder()
+        builder.append(0, None, value)
+        batches.append(bytearray(builder.build(producer_id=7, producer_epoch=0, base_sequence=0, transactional=True)))
+        batches.append(bytearray(Marker(ProducerIdAndEpoch(7, 0), value == b"committed", 0).batch(0)))
+    for offset, batch in enumerate(batches):
+        assign(batch, 0, offset, 0)
+    admin = AsyncMock()
+    admin.read_stray_log.side_effect = lambda _node, _folder, offset: b"".join(batches[offset:5][:1])
+
+    async def restored() -> list[bytes | None]:
+        return [record.value async for page in unique_records(admin, [copy(1, 0, 0, 5)]) for record in page]
+
+    assert asyncio.run(restored()) == [b"committed", b"undecided"]

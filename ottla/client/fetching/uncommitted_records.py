@@ -1,0 +1,31 @@
+"""Which records a consumer has returned since its last commit. A transaction commits all of them or none."""
+
+from ottla.client.records import TopicPartition
+
+
+class UncommittedRecords:
+    """Tells a transaction whether it may commit the consumer's positions, and where to rewind after an abort."""
+
+    def __init__(self) -> None:
+        self.offsets: dict[TopicPartition, range] = {}
+        self.lost_partition: TopicPartition | None = None
+        """A partition that was taken away with uncommitted records. Its next owner processes them again."""
+        self.is_rewound = False
+        """Whether the program has neither polled nor sought since an abort, so that its records will come again."""
+
+    def note_returned(self, where: TopicPartition, first_offset: int, last_offset: int) -> None:
+        """Add records that the program has got."""
+        earlier = self.offsets.get(where)
+        start = first_offset if earlier is None else min(earlier.start, first_offset)
+        self.offsets[where] = range(start, last_offset + 1)
+
+    def note_committed(self, where: TopicPartition, offset: int) -> None:
+        """Forget the records before an offset."""
+        returned = self.offsets.pop(where, None)
+        if returned is not None and offset < returned.stop:
+            self.offsets[where] = range(offset, returned.stop)
+
+    def note_unassigned(self, where: TopicPartition) -> None:
+        """Forget a partition whose position the consumer can no longer commit."""
+        if self.offsets.pop(where, None) is not None:
+            self.lost_partition = where

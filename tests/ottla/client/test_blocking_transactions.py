@@ -1,0 +1,47 @@
+"""Transactions of the blocking clients, as the command line shows them."""
+
+from contextlib import suppress
+
+import pytest
+from typer.testing import CliRunner
+
+from ottla import ClientError, sync
+from ottla.cli.main.program import app
+from ottla.testing import Cluster
+from tests.timeouts import LIMIT_S
+
+
+def test_only_committed_records_are_printed_by_default(ottla_cluster: Cluster) -> None:
+    source, target = ottla_cluster.topic(partitions=1), ottla_cluster.topic(partitions=1)
+    group = ottla_cluster.group()
+    ottla_cluster.send(source, [("key", "value")])
+    with (
+        sync.Producer(ottla_cluster.grpc, transactional_id=group) as producer,
+        sync.Consumer(ottla_cluster.grpc, group_id=group, enable_auto_commit=False) as consumer,
+    ):
+        consumer.subscribe(source)
+        with suppress(LookupError), producer.transaction(consumer) as tx:
+            assert consumer.poll(LIMIT_S)
+            tx.send(target, b"aborted").result()
+            raise LookupError
+        with producer.transaction(consumer) as tx:
+            assert consumer.poll(LIMIT_S)
+            with pytest.raises(ClientError, match="delayed"):
+                tx.send(target, b"", delay=1)
+            tx.send(target, b"committed")
+        with pytest.raises(ClientError, match="not open"):
+            tx.send(target, b"")
+        with pytest.raises(ClientError, match="only in transactions"):
+            producer.send(target, b"")
+        assert [position and position.offset for position in consumer.committed([(source, 0)]).values()] == [1]
+    assert [record.value for record in ottla_cluster.read(target)] == [b"committed"]
+
+    def printed(line: str) -> list[str]:
+        return CliRunner().invoke(app, line.split(), env={"OTTLA_BOOTSTRAP": ottla_cluster.grpc}).stdout.split()
+
+    consume = f"consume {target} --from-beginning --exit"
+    assert printed(consume) == ["committed"]
+    assert printed(f"{consume} --isolation-level read_uncommitted") == ["aborted", "committed"]
+    kafka = f"kafka-console-consumer --bootstrap-server {ottla_cluster.kafka} --topic {target} --from-beginning"
+    assert printed(f"{kafka} --max-messages 1") == ["aborted"]
+    assert printed(f"{kafka} --max-messages 1 --isolation-level read_committed") == ["committed"]
