@@ -43,6 +43,7 @@ from ottla.cluster.messaging.consumers.pull_service import PullService
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
+from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
@@ -137,6 +138,8 @@ class Broker:
         self._make_groups()
         self._make_handlers()
         self._make_transactions()
+        self._make_publishing()
+        self._make_deliveries()
         self._make_reporting()
         self._connect()
 
@@ -318,21 +321,12 @@ class Broker:
         )
         self.acls = AclService(self.admin, self.authorizer)
         self.users = ScramUserService(self.admin, self.authorizer)
-        settings = TopicSettings(self.node_id, self.config.static)
-        self.publish = PublishService(
-            self.node_id, PublishLeader(self.produce), self.admin, self.rpc, self.authorizer, settings
-        )
-        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock, self.metadata)
-        self.delays = DelayService(
-            self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
-        )
         self.groups = GroupService(
             self.coordinators, self.metadata, self.group_settings, self.clock, self.authorizer, self.lease
         )
         self.group_location = CoordinatorLocator(
             self.admin, self.advertised_metadata, self.leader_liveness, self.authorizer
         )
-        self._make_deliveries()
         self.producer_ids = ProducerIdManager(self.controller_client, self.incarnation)
 
     def _make_transactions(self) -> None:
@@ -340,12 +334,31 @@ class Broker:
         config = DynamicConfig(self.node_id, self.metadata, self.config.static)
         coordinators = TransactionCoordinators(self.replicas, self.partitions, self.clock, config, self.producer_ids)
         location = TransactionCoordinatorLocator(self.admin, self.advertised_metadata, self.leader_liveness)
-        self.transaction_coordinators = coordinators
+        self.transaction_coordinators, self.transaction_location = coordinators, location
         self.transactions = TransactionService(
             coordinators, location, self.group_location, self.admin, self.rpc, self.authorizer
         )
         self.markers = MarkerWriter(self.partitions, self.coordinators, self.clock, self.authorizer)
         self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
+
+    def _make_publishing(self) -> None:
+        """Create the services with which any node accepts records for any partition."""
+        settings = TopicSettings(self.node_id, self.config.static)
+        self.publish = PublishService(
+            self.node_id,
+            PublishLeader(self.produce, self.transactions),
+            self.admin,
+            self.rpc,
+            self.authorizer,
+            settings,
+        )
+        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock, self.metadata)
+        self.delays = DelayService(
+            self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
+        )
+        self.atomic_publish = AtomicPublishService(
+            self.publish, self.transaction_coordinators, self.transaction_location, self.rpc
+        )
 
     def _make_deliveries(self) -> None:
         """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.http.guards import guarded_calls, guarded_pages
@@ -85,9 +86,11 @@ class HttpEndpoints:
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
+        atomic = GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, self.counters.requests)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
         calls = {
             f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
+            f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.one),
             f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
             f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
         }

@@ -23,6 +23,7 @@ from ottla.cluster.listeners.grpc.messaging import GrpcMessaging
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.produce import GrpcProduce
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
@@ -338,6 +339,7 @@ def grpc_services(
     messaging = GrpcMessaging(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),
+        GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, requests),
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
         GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_limit()),
     )

@@ -220,8 +220,8 @@ class ProduceService:
         validated: ValidatedBatches | None = None,
     ) -> Produced:
         produced = Produced(request.topic, request.partition)
-        if acks not in (ACKS_NONE, ACKS_LEADER, ACKS_ALL):
-            reason = f"acks={acks} is invalid: use all, leader or none"
+        if acks != ACKS_ALL and (transaction is not None or acks not in (ACKS_NONE, ACKS_LEADER)):
+            reason = f"acks={acks} is invalid: use all, leader or none, and in a transaction only all"
             produced.error = InvalidRequiredAcksError(reason)
             return produced
         produced.began_ns = perf_counter_ns()

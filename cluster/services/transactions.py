@@ -50,7 +50,7 @@ class TransactionService:
         self._group_location = group_location
         self._admin = admin
         self._authorizer = authorizer
-        self.verifications = rpc.register(VERIFY, self, location)
+        self._verifications = rpc.register(VERIFY, self, location)
 
     async def coordinator(self, caller: Caller, transactional_id: str) -> int:
         """Return the id of the node that coordinates a transactional id."""
@@ -116,7 +116,11 @@ class TransactionService:
         request: its row in the table of required rights. adds_partitions: the client does not add them (KIP-890).
         """
         self._check_id(caller, request, transactional_id)
-        return ProducerTransaction(self.verifications, transactional_id, adds_partitions=adds_partitions)
+        return ProducerTransaction(self._verifications, transactional_id, adds_partitions=adds_partitions)
+
+    def publish_transaction(self, transactional_id: str) -> ProducerTransaction:
+        """Return the transaction for a batch of an atomic publish. A node has chosen its id, so it needs no right."""
+        return ProducerTransaction(self._verifications, transactional_id, adds_partitions=False)
 
     async def handle_rpc(self, request: AddPartitions) -> Verified:
         """Verify or add partitions for their leader."""

@@ -28,7 +28,7 @@ EVICTABLE_MS = 3_600_000
 """At that limit, a new id replaces one that was unused for this long."""
 PARTITIONS_MAX = 200_000
 """The limit for the partitions of all open transactions."""
-RECEIPT_BYTES_MAX = 4 << 20
+RECEIPT_BYTES_MAX = 2 << 20
 """The limit for all receipts. One principal may use a quarter."""
 IDS_PER_STEP = 200
 RETRY_ABORT_MS = 500
@@ -201,15 +201,8 @@ class TransactionCoordinator:
 
     def _make_room(self, transactional_id: str, now: Timestamps) -> list[TransactionRecord]:
         """Return the tombstones that a new id needs."""
-        name = _owner_of(transactional_id)
-        owner = self._owners.get(name) or _Owner()
-        is_full = len(owner.ids) >= IDS_MAX
-        if name and (is_full or max(4 * owner.receipt_bytes, self._receipt_bytes) >= RECEIPT_BYTES_MAX):
-            raise CoordinatorNotAvailableError(
-                f"this coordinator has no room for more outcomes of atomic publishes; it keeps {len(owner.ids)} of "
-                "this principal, each for five minutes: send fewer and larger requests"
-            )
-        if not is_full:
+        owner = self._owners.get(_owner_of(transactional_id))
+        if owner is None or len(owner.ids) < IDS_MAX:
             return []
         unused = next(_unused(owner.ids, now.wall_ms - EVICTABLE_MS), None)
         if unused is None:
@@ -232,8 +225,17 @@ class TransactionCoordinator:
             raise ProducerIdNeededError("the coordinator has no unused producer id yet: try again")
         return ProducerIdAndEpoch(producer_id, 0)
 
-    def new_publisher(self) -> ProducerIdAndEpoch:
-        """Return a producer with an unused epoch, for an atomic publish. Raises ProducerIdNeededError."""
+    def new_publisher(self, transactional_id: str) -> ProducerIdAndEpoch:
+        """Return a producer with an unused epoch, for an atomic publish.
+
+        Raises ProducerIdNeededError, and CoordinatorNotAvailableError if there is no room for its outcome.
+        """
+        owner = self._owners.get(_owner_of(transactional_id)) or _Owner()
+        if len(owner.ids) >= IDS_MAX or max(4 * owner.receipt_bytes, self._receipt_bytes) >= RECEIPT_BYTES_MAX:
+            raise CoordinatorNotAvailableError(
+                f"this coordinator has no room for more outcomes of atomic publishes; it keeps {len(owner.ids)} of "
+                "this principal, each for five minutes: send fewer and larger requests"
+            )
         return self._publishers.pop() if self._publishers else self.new_producer()
 
     # Time.

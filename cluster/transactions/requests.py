@@ -25,6 +25,7 @@ from ottla.cluster.transactions.errors import (
     TransactionAbortableError,
 )
 from ottla.cluster.transactions.records import TopicPartition, TransactionMetadata, TransactionState
+from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidTransactionStateError
 
@@ -47,7 +48,7 @@ class InitProducer(Struct, frozen=True):
         if metadata is None:
             producer = coordinator.new_producer()
         elif self.current not in (None, metadata.producer, metadata.previous):
-            raise _fenced(self.key, metadata, self.current)
+            raise _fenced(coordinator, self.key, self.current)
         elif metadata.state.is_prepared:
             raise _concurrent(self.key)
         elif metadata.state is TransactionState.ONGOING:
@@ -118,7 +119,7 @@ class EndTransaction(Struct, frozen=True):
         metadata = coordinator.latest(self.key)
         if self.bumps_epoch and metadata is not None and metadata.previous == self.producer:
             if metadata.state is TransactionState.EMPTY or (self.commit and not metadata.state.is_commit):
-                raise _fenced(self.key, metadata, self.producer)
+                raise _fenced(coordinator, self.key, self.producer)
             return self._repeat(coordinator, metadata, pending_reply, now)
         metadata = _of_producer(coordinator, self.key, self.producer)
         if metadata.state is not TransactionState.ONGOING:
@@ -145,9 +146,9 @@ class EndTransaction(Struct, frozen=True):
         pending_reply: PendingReply[ProducerIdAndEpoch],
         now: Timestamps,
     ) -> TransactionStep:
+        _require_committed(coordinator, self.key)
         if metadata.state is TransactionState.EMPTY or metadata.state.is_commit != self.commit:
             raise self._wrong_state(metadata)
-        _require_committed(coordinator, self.key)
         if metadata.producer.epoch < FENCING_EPOCH:
             return TransactionStep().answer(pending_reply, metadata.producer)
         if metadata.state.is_prepared:
@@ -176,7 +177,7 @@ class BeginPublish(Struct, frozen=True):
         """Store a new transaction, or find the earlier one."""
         metadata = coordinator.latest(self.key)
         if metadata is None or metadata.state is TransactionState.COMPLETE_ABORT:
-            partitions, producer = _within_limits(self.partitions), coordinator.new_publisher()
+            partitions, producer = _within_limits(self.partitions), coordinator.new_publisher(self.key)
             metadata = TransactionMetadata(
                 producer, self.timeout_ms, TransactionState.ONGOING, partitions, receipt=self.receipt
             )
@@ -224,7 +225,7 @@ def _of_producer(
             "expired: create a new producer"
         )
     if producer != metadata.producer or producer.epoch == FENCING_EPOCH:
-        raise _fenced(transactional_id, metadata, producer)
+        raise _fenced(coordinator, transactional_id, producer)
     return metadata
 
 
@@ -249,8 +250,12 @@ def _concurrent(transactional_id: str) -> ConcurrentTransactionsError:
 
 
 def _fenced(
-    transactional_id: str, metadata: TransactionMetadata, producer: ProducerIdAndEpoch | None
-) -> ProducerFencedError:
+    coordinator: TransactionCoordinator, transactional_id: str, producer: ProducerIdAndEpoch | None
+) -> OttlaError:
+    metadata = coordinator.committed.get(transactional_id)
+    if metadata is None or metadata.producer == producer:
+        # A failover may still undo the new epoch, and a late copy of this request could then succeed.
+        return _concurrent(transactional_id)
     if producer == metadata.previous:
         return ProducerFencedError(
             f"this transaction of {transactional_id!r} has already ended, for example by its timeout of "

@@ -163,6 +163,57 @@ class PublishedRecord(_message.Message):
 Global___PublishedRecord: _TypeAlias = PublishedRecord  # noqa: Y015
 
 @_typing.final
+class PublishAtomicRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISHES_FIELD_NUMBER: _builtins.int
+    REQUEST_ID_FIELD_NUMBER: _builtins.int
+    request_id: _builtins.str
+    """A new UUID for each request. A request that is repeated within five minutes, at any node, is committed once; it is
+    written again if the first attempt was aborted. Each principal has its own ids. Without an id, retries may
+    duplicate records.
+    """
+    @_builtins.property
+    def publishes(self) -> _containers.RepeatedCompositeFieldContainer[Global___PublishRequest]:
+        """At most 1,000, with 10,000 records for 1,000 partitions in all. They cannot have a request id or a delay."""
+
+    def __init__(
+        self,
+        *,
+        publishes: _abc.Iterable[Global___PublishRequest] | None = ...,
+        request_id: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["publishes", b"publishes", "request_id", b"request_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishAtomicRequest: _TypeAlias = PublishAtomicRequest  # noqa: Y015
+
+@_typing.final
+class PublishAtomicResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PUBLISHED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def published(self) -> _containers.RepeatedCompositeFieldContainer[Global___PublishResponse]:
+        """One for each publish, in order."""
+
+    def __init__(
+        self,
+        *,
+        published: _abc.Iterable[Global___PublishResponse] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["published", b"published"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___PublishAtomicResponse: _TypeAlias = PublishAtomicResponse  # noqa: Y015
+
+@_typing.final
 class StreamPublishRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 

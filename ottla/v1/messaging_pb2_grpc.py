@@ -41,6 +41,11 @@ class MessagingServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishResponse.FromString,
                 _registered_method=True)
+        self.PublishAtomic = channel.unary_unary(
+                '/ottla.v1.MessagingService/PublishAtomic',
+                request_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.FromString,
+                _registered_method=True)
         self.StreamPublish = channel.stream_stream(
                 '/ottla.v1.MessagingService/StreamPublish',
                 request_serializer=ottla_dot_v1_dot_messaging__pb2.StreamPublishRequest.SerializeToString,
@@ -72,6 +77,14 @@ class MessagingServiceServicer(object):
         """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
         After an error, some partitions may have their records; repeating the request with the same request id completes
         it.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def PublishAtomic(self, request, context):
+        """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
+        none.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -115,6 +128,11 @@ def add_MessagingServiceServicer_to_server(servicer, server):
                     servicer.Publish,
                     request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishResponse.SerializeToString,
+            ),
+            'PublishAtomic': grpc.unary_unary_rpc_method_handler(
+                    servicer.PublishAtomic,
+                    request_deserializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.SerializeToString,
             ),
             'StreamPublish': grpc.stream_stream_rpc_method_handler(
                     servicer.StreamPublish,
@@ -166,6 +184,33 @@ class MessagingService(object):
             '/ottla.v1.MessagingService/Publish',
             ottla_dot_v1_dot_messaging__pb2.PublishRequest.SerializeToString,
             ottla_dot_v1_dot_messaging__pb2.PublishResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def PublishAtomic(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.MessagingService/PublishAtomic',
+            ottla_dot_v1_dot_messaging__pb2.PublishAtomicRequest.SerializeToString,
+            ottla_dot_v1_dot_messaging__pb2.PublishAtomicResponse.FromString,
             options,
             channel_credentials,
             insecure,

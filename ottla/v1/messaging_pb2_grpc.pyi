@@ -40,6 +40,10 @@ class MessagingServiceStub:
     After an error, some partitions may have their records; repeating the request with the same request id completes
     it.
     """
+    PublishAtomic: _grpc.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicRequest, _messaging_pb2.PublishAtomicResponse]
+    """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
+    none.
+    """
     StreamPublish: _grpc.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
     requests in order, with their request ids. An empty message gets an empty response, which keeps proxies from
@@ -65,6 +69,10 @@ class MessagingServiceAsyncStub(MessagingServiceStub):
     """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
     After an error, some partitions may have their records; repeating the request with the same request id completes
     it.
+    """
+    PublishAtomic: _aio.UnaryUnaryMultiCallable[_messaging_pb2.PublishAtomicRequest, _messaging_pb2.PublishAtomicResponse]  # type: ignore[assignment]
+    """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
+    none.
     """
     StreamPublish: _aio.StreamStreamMultiCallable[_messaging_pb2.StreamPublishRequest, _messaging_pb2.StreamPublishResponse]  # type: ignore[assignment]
     """Publishes many requests and responds in order. An error ends the stream: open a new one, and repeat the unanswered
@@ -94,6 +102,16 @@ class MessagingServiceServicer(metaclass=_abc_1.ABCMeta):
         """Appends records durably on all in-sync replicas. Records with the same key go to the same partition, in order.
         After an error, some partitions may have their records; repeating the request with the same request id completes
         it.
+        """
+
+    @_abc_1.abstractmethod
+    def PublishAtomic(
+        self,
+        request: _messaging_pb2.PublishAtomicRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_messaging_pb2.PublishAtomicResponse, _abc.Awaitable[_messaging_pb2.PublishAtomicResponse]]:
+        """Publishes to several topics and partitions in one transaction: consumers of committed records get all of them or
+        none.
         """
 
     @_abc_1.abstractmethod

@@ -62,7 +62,7 @@ def reads(log: PartitionLog, end: int, max_bytes: int = 1 << 20) -> list[tuple[i
 
 
 def read_committed(log: PartitionLog, max_bytes: int = 1 << 20) -> dict[int, bytes | None]:
-    keys = {}
+    keys: dict[int, bytes | None] = {}
     for offset, batches in reads(log, log.last_stable_offset(log.log_end_offset), max_bytes):
         aborted = log.aborted_transactions(offset, end_offset(batches))
         assert aborted == sorted(aborted, key=lambda transaction: transaction.first_offset)
@@ -154,7 +154,7 @@ class Model:
 
 @pytest.mark.parametrize("seed", seeds(100))
 def test_readers_get_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
-    """T10."""
+    """X10."""
 
     async def run() -> None:
         model = Model(seed)
@@ -199,7 +199,7 @@ def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark(
 
 
 def test_a_repeated_marker_does_not_end_the_next_transaction_of_the_same_epoch() -> None:
-    """T1, T5."""
+    """X1, X5."""
     log = new_log()
     write(log, 1)
     first = end(log, 1, commit=True, decision=10, epoch=3)

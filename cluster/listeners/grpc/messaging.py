@@ -11,6 +11,7 @@ from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.errors import or_abort
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.v1 import messaging_pb2 as pb
@@ -22,9 +23,12 @@ Context = grpc.aio.ServicerContext[Any, Any]
 class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     """Serves MessagingService on one listener."""
 
-    def __init__(self, listener: str, publish: GrpcPublish, pull: GrpcPull, consume: GrpcConsume) -> None:
+    def __init__(
+        self, listener: str, publish: GrpcPublish, atomic: GrpcPublishAtomic, pull: GrpcPull, consume: GrpcConsume
+    ) -> None:
         self._listener = listener
         self._publish = publish
+        self._atomic = atomic
         self._pull = pull
         self._consume = consume
         self._calls = OpenCalls()
@@ -33,6 +37,11 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         """Publish the records of one request."""
         caller = caller_of(context, self._listener)
         answer = self._publish.one(caller, request, context.time_remaining())
+        return await self._calls.serve(or_abort(answer, context), context)
+
+    async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:
+        """Publish the records of one request in a transaction."""
+        answer = self._atomic.one(caller_of(context, self._listener), request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
     # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.

@@ -6,6 +6,8 @@ from time import perf_counter_ns
 from typing import NamedTuple
 from uuid import uuid4
 
+from google.protobuf.message import Message
+
 from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc import packing
@@ -74,7 +76,7 @@ class GrpcPublish:
         """
         began_ns = perf_counter_ns()
         publishes = await self.encode_batches(caller, request)
-        max_wait_s = _max_wait_s(time_left_s)
+        max_wait_s = max_wait_of(time_left_s)
         if len(publishes) == 1:
             found = [await self._send(caller, publishes[0], max_wait_s)]
         else:
@@ -106,11 +108,11 @@ class GrpcPublish:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,
         InvalidRequestError and BatchTooLargeError; for delayed records also the errors of `DelayService.check`.
         """
-        _check(request)
+        check_publish(request)
         now_ms = self._now_wall_ms()
         due = due_of(request, now_ms)
         partitions = await self._handler.partitions(caller, request.topic)
-        if len(request.records) <= MAX_RECORDS_PER_STEP and request.ByteSize() <= MAX_BYTES_PER_STEP:
+        if not is_large(request, len(request.records)):
             found = _packed(caller, request, partitions, now_ms, due)
         else:
             found = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
@@ -127,17 +129,28 @@ class GrpcPublish:
         """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
         from `perf_counter_ns`.
         """
-        count = sum(len(each.positions) for each in publishes)
-        records = [pb.PublishedRecord()] * count
-        for parcel, first in zip(publishes, offsets, strict=True):
-            for index, position in enumerate(parcel.positions):
-                offset = first + index if first >= 0 else -1
-                records[position] = pb.PublishedRecord(partition=parcel.partition, offset=offset)
+        records = published_records(publishes, offsets)
         self._requests.took("Publish", perf_counter_ns() - began_ns)
         return pb.PublishResponse(records=records)
 
 
-def _check(request: pb.PublishRequest) -> None:
+def published_records(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> list[pb.PublishedRecord]:
+    """Return the position of each record, in the order of the request. offsets: as for `GrpcPublish.answer`."""
+    records = [pb.PublishedRecord()] * sum(len(publish.positions) for publish in publishes)
+    for publish, first in zip(publishes, offsets, strict=True):
+        for index, position in enumerate(publish.positions):
+            offset = first + index if first >= 0 else -1
+            records[position] = pb.PublishedRecord(partition=publish.partition, offset=offset)
+    return records
+
+
+def is_large(request: Message, records: int) -> bool:
+    """Return whether a request must be encoded in a thread."""
+    return records > MAX_RECORDS_PER_STEP or request.ByteSize() > MAX_BYTES_PER_STEP
+
+
+def check_publish(request: pb.PublishRequest) -> None:
+    """Raise InvalidRequestError for a request that is wrong whatever its topic is."""
     check_entries(request)
     if not request.topic:
         raise InvalidRequestError("the request has no topic")
@@ -145,50 +158,76 @@ def _check(request: pb.PublishRequest) -> None:
         raise InvalidRequestError("the request has no records")
     if not 0 <= request.ttl_ms <= DELAY_MAX_MS:
         raise InvalidRequestError(f"ttl_ms is {request.ttl_ms}: use 1 to {DELAY_MAX_MS}, or omit it for no limit")
-    if len(request.request_id) > REQUEST_ID_MAX:
+    check_request_id(request.request_id)
+
+
+def check_request_id(request_id: str) -> None:
+    """Raise InvalidRequestError for an id that is too long."""
+    if len(request_id) > REQUEST_ID_MAX:
         raise InvalidRequestError(
-            f"the request id has {len(request.request_id)} characters; the maximum is {REQUEST_ID_MAX}: use a UUID"
+            f"the request id has {len(request_id)} characters; the maximum is {REQUEST_ID_MAX}: use a UUID"
         )
 
 
 def _packed(
     caller: Caller, request: pb.PublishRequest, partitions: int, now_ms: int, due: DueTime | None
 ) -> list[PartitionPublish]:
-    """Encode one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
-    stamp_ms = now_ms if due is None else due.wall_ms
-    producer_id = id_of(f"{len(caller.principal)} {caller.principal} {request.request_id or uuid4().hex}")
-    expiry = [expiry_at(max(now_ms, stamp_ms) + request.ttl_ms)] if request.ttl_ms else []
-    fixed = request.partition if request.HasField("partition") else None
-    if fixed is not None and not 0 <= fixed < partitions:
-        raise UnknownTopicError(f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}")
-    builders: dict[int, tuple[BatchBuilder, list[int]]] = {}
-    for position, record in enumerate(request.records):
-        key = packing.key_of(record)
-        if fixed is not None:
-            partition = fixed
-        elif key is None:
-            partition = producer_id % partitions
-        else:
-            partition = partition_for_key(key, partitions)
-        found = builders.get(partition)
-        if found is None:
-            found = builders[partition] = BatchBuilder(), []
-        packing.add(found[0], record, key, stamp_ms, expiry)
-        found[1].append(position)
-    return [
-        PartitionPublish(
-            request.topic,
-            partition,
-            positions,
-            builder.build(producer_id=producer_id, producer_epoch=0, base_sequence=0),
-            partitions if fixed is None else 0,
-            due,
-        )
-        for partition, (builder, positions) in builders.items()
-    ]
+    packer = PublishPacker(caller, request.request_id or uuid4().hex, now_ms, due)
+    packer.add(request, partitions)
+    return packer.build(0 if request.HasField("partition") else partitions)
 
 
-def _max_wait_s(time_left_s: float | None) -> float:
+class PublishPacker:
+    """Encodes one batch for each partition: a retry is then recognized as a duplicate as a whole or not at all."""
+
+    def __init__(self, caller: Caller, request_id: str, now_ms: int, due: DueTime | None = None) -> None:
+        self._producer_id = id_of(f"{len(caller.principal)} {caller.principal} {request_id}")
+        self._now_ms = now_ms
+        self._due = due
+        self._topics: dict[str, dict[int, tuple[BatchBuilder, list[int]]]] = {}
+        self._records = 0
+
+    def add(self, request: pb.PublishRequest, partitions: int) -> None:
+        """Add the records for a topic with this many partitions. Raises UnknownTopicError and those of `packing`."""
+        stamp_ms = self._now_ms if self._due is None else self._due.wall_ms
+        expiry = [expiry_at(max(self._now_ms, stamp_ms) + request.ttl_ms)] if request.ttl_ms else []
+        fixed = request.partition if request.HasField("partition") else None
+        if fixed is not None and not 0 <= fixed < partitions:
+            raise UnknownTopicError(
+                f"{request.topic} has partitions 0 to {partitions - 1}; there is no partition {fixed}"
+            )
+        builders = self._topics.setdefault(request.topic, {})
+        for position, record in enumerate(request.records, self._records):
+            key = packing.key_of(record)
+            if fixed is not None:
+                partition = fixed
+            elif key is None:
+                partition = self._producer_id % partitions
+            else:
+                partition = partition_for_key(key, partitions)
+            builder, positions = builders.get(partition) or builders.setdefault(partition, (BatchBuilder(), []))
+            packing.add(builder, record, key, stamp_ms, expiry)
+            positions.append(position)
+        self._records += len(request.records)
+
+    def build(self, partitions: int = 0) -> list[PartitionPublish]:
+        """Return the batches. partitions: as in `PartitionPublish`."""
+        return [
+            PartitionPublish(
+                topic,
+                partition,
+                positions,
+                builder.build(producer_id=self._producer_id, producer_epoch=0, base_sequence=0),
+                partitions,
+                self._due,
+            )
+            for topic, builders in self._topics.items()
+            for partition, (builder, positions) in builders.items()
+        ]
+
+
+def max_wait_of(time_left_s: float | None) -> float:
+    """Return how many seconds a call with this much time left may wait for the leaders."""
     if time_left_s is None:
         return MAX_WAIT_S
     return min(OF_TIME_LEFT * time_left_s, LONGEST_MAX_WAIT_S)

@@ -25,6 +25,8 @@ from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService, PublishedBatches
+from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.storage.errors import BatchTooLargeError
@@ -54,6 +56,7 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
     partition: int
     timeout_ms: int
     batches: Sequence[bytes]
+    transactional_id: str | None = None
 
 
 class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -125,26 +128,34 @@ async def retry_until_committed(
 class PublishLeader:
     """Appends published records on the leader of their partition."""
 
-    def __init__(self, produce: ProduceService) -> None:
+    def __init__(self, produce: ProduceService, transactions: TransactionService) -> None:
+        self._transactions = transactions
         self._produce = produce
         self._rounds = GroupedAppends()
 
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
         """Append the batches, together with those of other requests, and wait for the commit."""
         received_ns = perf_counter_ns()
+        if sent.transactional_id is not None:
+            # Other requests must not wait for its verification.
+            return await self._append(sent, received_ns, self._transactions.publish_transaction(sent.transactional_id))
         async with self._rounds.joined():
-            return await self._append(sent, received_ns)
+            return await self._append(sent, received_ns, None)
 
-    async def _append(self, sent: PublishBatches, received_ns: int) -> CommittedBatches:
+    async def _append(
+        self, sent: PublishBatches, received_ns: int, transaction: ProducerTransaction | None
+    ) -> CommittedBatches:
         """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
         results: list[Produced] = []
         yield_budget = YieldBudget()
         for batch in sent.batches:
             part = (PublishedBatches(sent.topic, sent.partition, batch),)
-            if self._produce.needs_steps(sent.caller, part):
-                results += await self._produce.append_records_in_steps(sent.caller, part, ACKS_ALL)
+            if self._produce.needs_steps(sent.caller, part, transaction):
+                results += await self._produce.append_records_in_steps(
+                    sent.caller, part, ACKS_ALL, transaction=transaction
+                )
             else:
-                results += self._produce.append_records(sent.caller, part, ACKS_ALL)
+                results += self._produce.append_records(sent.caller, part, ACKS_ALL, transaction=transaction)
             latest = results[-1]
             if latest.duplicate:
                 latest.error = await self._difference(sent.caller, part[0], latest.base_offset)
@@ -225,10 +236,16 @@ class PublishService:
         return self._settings.of(topic, self._admin.image).log.max_message_bytes
 
     async def publish(
-        self, caller: Caller, topic: str, partition: int, batches: Sequence[bytes], max_wait_s: float
+        self,
+        caller: Caller,
+        topic: str,
+        partition: int,
+        batches: Sequence[bytes],
+        max_wait_s: float,
+        transactional_id: str | None = None,
     ) -> Published:
         """Return when all batches are committed, when one is refused permanently, or when the time is over."""
-        sending = _BatchesSend(self, caller, topic, partition, batches)
+        sending = _BatchesSend(self, caller, topic, partition, batches, transactional_id)
         attempt_s = ATTEMPT_S + sum(map(len, batches)) / SLOWEST_BYTES_S
         return await retry_until_committed(sending, f"{topic}-{partition}", max_wait_s, attempt_s)
 
@@ -250,12 +267,13 @@ class _BatchesSend(NamedTuple):
     topic: str
     partition: int
     batches: Sequence[bytes]
+    transactional_id: str | None
 
     async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
         """Send the batches that are not committed yet."""
         timeout_ms = int(OF_TIME_LEFT * timeout_s * 1000)
         left = self.batches[done:]
-        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, left)
+        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, left, self.transactional_id)
         return await self.handler.send(sent, timeout_s)
 
 

@@ -58,6 +58,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "Produce": _PRODUCE,
     "StreamProduce": _PRODUCE,
     "Publish": _WRITE,
+    "PublishAtomic": _WRITE,
     "StreamPublish": _WRITE,
     "InitProducerId": Requirement(
         {CLUSTER: Operation.IDEMPOTENT_WRITE, TOPIC: Operation.WRITE, TRANSACTIONAL_ID: Operation.WRITE},

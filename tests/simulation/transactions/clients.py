@@ -24,7 +24,7 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from tests.callers import ANYBODY
-from tests.simulation.brokers import TOPIC, create_topic, until_in_sync
+from tests.simulation.brokers import TOPIC, create_topic, settled, until_in_sync
 
 T = TypeVar("T")
 LIMIT_S = 30.0
@@ -143,7 +143,7 @@ async def transaction_cluster(seed: int = 1, **settings: Any) -> AsyncIterator[T
     cluster.start_all()
     try:
         await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-        await until_in_sync(cluster, PARTITIONS)
+        await until(lambda: settled(cluster, PARTITIONS), LIMIT_S, "the logs")
         yield cluster
     finally:
         await cluster.stop()

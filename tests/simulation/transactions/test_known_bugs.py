@@ -1,4 +1,4 @@
-"""Transactions on whole brokers, in the situations in which other systems had bugs (T1 to T13 in docs/bugs.md)."""
+"""Transactions on whole brokers, in the situations in which other systems had bugs (X1 to X13 in docs/bugs.md)."""
 
 import asyncio
 import copy
@@ -61,7 +61,7 @@ async def code_of(request: Awaitable[object]) -> ErrorCode:
 @both_protocols
 @pytest.mark.parametrize("new_leader", [False, True])
 @simulated
-async def test_t1_a_late_marker_does_not_end_the_next_transaction(
+async def test_x1_a_late_marker_does_not_end_the_next_transaction(
     is_v2: bool, new_leader: bool, markers: MarkerProxy
 ) -> None:
     async with transaction_cluster() as cluster:
@@ -82,7 +82,7 @@ async def test_t1_a_late_marker_does_not_end_the_next_transaction(
 @both_protocols
 @pytest.mark.parametrize("times_out", [False, True])
 @simulated
-async def test_t2_a_batch_that_is_overtaken_by_the_abort_opens_nothing(
+async def test_x2_a_batch_that_is_overtaken_by_the_abort_opens_nothing(
     is_v2: bool, times_out: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     verify = ProducerTransaction.verify
@@ -105,7 +105,7 @@ async def test_t2_a_batch_that_is_overtaken_by_the_abort_opens_nothing(
 
 @both_protocols
 @simulated
-async def test_t3_the_next_transaction_waits_for_slow_markers(is_v2: bool, markers: MarkerProxy) -> None:
+async def test_x3_the_next_transaction_waits_for_slow_markers(is_v2: bool, markers: MarkerProxy) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, is_v2).init()
         for number in range(3):
@@ -119,7 +119,7 @@ async def test_t3_the_next_transaction_waits_for_slow_markers(is_v2: bool, marke
 @both_protocols
 @pytest.mark.parametrize("fault", ["lost answers", "kill", "lease"])
 @simulated
-async def test_t5_t6_a_prepared_transaction_is_completed(is_v2: bool, fault: str, markers: MarkerProxy) -> None:
+async def test_x5_x6_a_prepared_transaction_is_completed(is_v2: bool, fault: str, markers: MarkerProxy) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, is_v2).init()
         for partition in range(PARTITIONS):
@@ -141,7 +141,7 @@ async def test_t5_t6_a_prepared_transaction_is_completed(is_v2: bool, fault: str
 
 @both_protocols
 @simulated
-async def test_t7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v2: bool) -> None:
+async def test_x7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v2: bool) -> None:
     async with transaction_cluster() as cluster:
         producer, outcomes = RawProducer(cluster, is_v2), {}
         for at_ms in (980, 999, 1001, 1003, 1020):
@@ -155,7 +155,7 @@ async def test_t7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v
 
 
 @simulated
-async def test_t8_a_repeated_init_gets_the_same_epoch_from_the_next_coordinator() -> None:
+async def test_x8_a_repeated_init_gets_the_same_epoch_from_the_next_coordinator() -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, False).init()
         unanswered = await copy.copy(producer).init()
@@ -180,7 +180,7 @@ async def test_a_new_producer_aborts_and_fences_the_old_one(is_v2: bool) -> None
 @both_protocols
 @pytest.mark.parametrize("fails_over", [False, True])
 @simulated
-async def test_t9_the_last_committed_offset_in_the_log_counts(is_v2: bool, fails_over: bool) -> None:
+async def test_x9_the_last_committed_offset_in_the_log_counts(is_v2: bool, fails_over: bool) -> None:
     async def offset() -> int | None:
         if fails_over:
             await cluster.restart(cluster.leader(OFFSETS_TOPIC))
@@ -213,7 +213,7 @@ async def test_t9_the_last_committed_offset_in_the_log_counts(is_v2: bool, fails
 
 
 @simulated
-async def test_t11_t13_each_isolation_gets_its_records_and_reaches_its_end() -> None:
+async def test_x11_x13_each_isolation_gets_its_records_and_reaches_its_end() -> None:
     async with transaction_cluster() as cluster:
         outer, inner = [await RawProducer(cluster, True, name).init() for name in "ab"]
         await outer.send("outer")
@@ -236,7 +236,7 @@ async def test_t11_t13_each_isolation_gets_its_records_and_reaches_its_end() -> 
 
 @pytest.mark.parametrize("deleted", ["group", "topic", "recreated topic"])
 @simulated
-async def test_t12_a_deletion_inside_a_transaction_does_not_keep_it_open(deleted: str) -> None:
+async def test_x12_a_deletion_inside_a_transaction_does_not_keep_it_open(deleted: str) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, True).init()
         await producer.send("a")

@@ -26,6 +26,12 @@ async def whole_cluster(access: RequestAccess, request: Any, handler: CallHandle
     return await handler(request)
 
 
+async def _all_topics(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    if (error := await access.first_denial(TOPIC, (publish.topic for publish in request.publishes))) is not None:
+        raise error
+    return await handler(request)
+
+
 async def _one_topic(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
     access.require(TOPIC, request.topic)
     return await handler(request)
@@ -229,6 +235,7 @@ GUARDS: Mapping[str, GrpcGuard] = {
     "InitProducerId": _init_producer_id,
     "EndTransaction": _end_transaction,
     "Publish": _one_topic,
+    "PublishAtomic": _all_topics,
     "Pull": _received,
     "Acknowledge": _received,
     "GetMetadata": _get_metadata,

@@ -12,7 +12,7 @@ from ottla.cluster.services.quota_buckets import ClientQuotas, ThrottlingQuotaEx
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, REQUEST_PERCENTAGE
 
 BYTE_QUOTAS = {
-    **dict.fromkeys(("Produce", "StreamProduce", "Publish", "StreamPublish"), PRODUCER_BYTE_RATE),
+    **dict.fromkeys(("Produce", "StreamProduce", "Publish", "PublishAtomic", "StreamPublish"), PRODUCER_BYTE_RATE),
     **dict.fromkeys(("Fetch", "StreamFetch", "Pull", "Consume"), CONSUMER_BYTE_RATE),
 }
 DELAY_MAX_S = 10.0

@@ -54,7 +54,7 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
             raise refusals.pop()
         return partition
 
-    leader = PublishLeader(ProduceService(Served(find), SetClock()))
+    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
     first = simulate(leader.handle_rpc(sent("one", "two")))
     assert first.offsets == []
     assert first.refusal is not None
@@ -65,7 +65,7 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
 def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
     async def run() -> None:
         partition = leading()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
         first, other = (
             PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)])
             for value in (b"one", b"two")
@@ -99,7 +99,7 @@ def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
 
     async def run() -> None:
         partition = leading()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
         async with asyncio.TaskGroup() as tasks:
             both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
             await asyncio.sleep(0.01)
@@ -113,7 +113,7 @@ def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
 
 def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
     partition = leading()
-    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()))
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
     found = simulate(leader.handle_rpc(sent("one", "two")))
     assert found.offsets == []
     assert found.refusal is not None

@@ -1,0 +1,165 @@
+"""PublishAtomic: the node that gets the request writes its records in one transaction.
+
+The transactional id follows from the principal and the request id. So a retry through any node meets the earlier
+attempt at the coordinator: it reports a committed one, continues an ongoing one, and replaces an aborted one.
+"""
+
+import asyncio
+import hashlib
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ottla.cluster.coordination.state_machine import CoordinatorRequest
+from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.messaging.publishing.publish_service import Published, PublishNotConfirmedError, PublishService
+from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
+from ottla.cluster.services.produce import PartitionBatches
+from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX, TransactionCoordinator
+from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.cluster.transactions.records import TransactionMetadata
+from ottla.cluster.transactions.requests import BeginPublish, EndTransaction
+from ottla.errors import ErrorCode, OttlaError
+from ottla.records.batch import HEADER_BYTES, TRANSACTIONAL_BIT, parse_header, seal
+from ottla.records.buffer import Buffer
+from ottla.records.errors import InvalidRecordError
+from ottla.records.transactions import ProducerIdAndEpoch
+
+TIMEOUT_S = 10
+"""If a node dies and the client does not retry, the transaction holds up readers for this long."""
+_ENDED = (
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.INVALID_TXN_STATE,
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.TRANSACTION_ABORTABLE,
+)
+"""The errors after its timeout or a concurrent attempt has ended the transaction."""
+
+BEGIN_PUBLISH: RpcMethod[BeginPublish, TransactionMetadata] = RpcMethod(
+    "BeginPublish", BeginPublish, TransactionMetadata, TrafficClass.CLIENTS
+)
+END_PUBLISH: RpcMethod[EndTransaction, ProducerIdAndEpoch] = RpcMethod(
+    "EndPublish", EndTransaction, ProducerIdAndEpoch, TrafficClass.CLIENTS
+)
+
+
+class Receipt(msgspec.Struct, frozen=True, array_like=True):
+    """What the coordinator stores about a request."""
+
+    digest: bytes
+    partition_counts: tuple[int, ...]
+    """Of the request's topics. A retry assigns keys to the same partitions, even if there are more by now."""
+    offsets: tuple[int, ...] = ()
+    """The base offset of each batch, once the transaction commits."""
+
+
+class AtomicRequest(NamedTuple):
+    """A request. batches: returns one batch for each partition, given `Receipt.partition_counts`."""
+
+    caller: Caller
+    request_id: str
+    receipt: Receipt
+    batches: Callable[[tuple[int, ...]], Awaitable[Sequence[PartitionBatches]]]
+
+    @property
+    def transactional_id(self) -> str:
+        """The id that all attempts of this request use."""
+        hashes = (hashlib.sha256(text.encode()).hexdigest()[:24] for text in (self.caller.principal, self.request_id))
+        return PUBLISH_PREFIX + "/".join(hashes)
+
+
+class AtomicPublishService:
+    """Publishes to several partitions, all or nothing."""
+
+    def __init__(
+        self,
+        publish: PublishService,
+        coordinators: TransactionCoordinators,
+        location: TransactionCoordinatorLocator,
+        rpc: PeerRpc,
+    ) -> None:
+        self._publish = publish
+        self._coordinators = coordinators
+        self._begin = rpc.register(BEGIN_PUBLISH, self, location)
+        self._end = rpc.register(END_PUBLISH, self, location)
+
+    async def handle_rpc(self, request: CoordinatorRequest[TransactionCoordinator, Any]) -> Any:
+        """Begin or end a transaction, as its coordinator."""
+        return await self._coordinators.call(request)
+
+    async def publish(self, request: AtomicRequest, max_wait_s: float) -> Receipt:
+        """Return once the transaction is committed. Raises PublishNotConfirmedError if the outcome is unknown. After
+        any other error, this call has committed nothing.
+        """
+        try:
+            return await retry_with_backoff(partial(self._attempt, request), max_wait_s, TIMEOUT_S)
+        except RetryTimeoutError as error:
+            raise PublishNotConfirmedError(
+                f"the transaction was not confirmed {error}. All or none of its records are committed: send the same "
+                "request again, to any node"
+            ) from None
+
+    async def _attempt(self, request: AtomicRequest, timeout_s: float) -> Receipt:
+        async with asyncio.timeout(timeout_s):
+            batches = await request.batches(request.receipt.partition_counts)
+            partitions = tuple((batch.topic, batch.partition) for batch in batches)
+            begin = BeginPublish(
+                request.transactional_id, TIMEOUT_S * 1000, partitions, msgspec.msgpack.encode(request.receipt)
+            )
+            # Each step has a part of the time, so that its own error explains a failure.
+            transaction = await self._begin.call_target(begin, timeout_s / 2)
+            receipt = msgspec.msgpack.decode(transaction.receipt, type=Receipt)
+            if receipt.digest != request.receipt.digest:
+                raise InvalidRecordError(
+                    f"an earlier request with the id {request.request_id!r} had other records, and these were not "
+                    "stored: give each request its own id"
+                )
+            if transaction.state.is_commit:
+                return receipt
+            try:
+                return await self._write(request, receipt, transaction.producer, timeout_s * 0.7)
+            except OttlaError as error:
+                if error.code in _ENDED:
+                    raise PublishNotConfirmedError("the transaction has ended before it was complete") from error
+                raise
+
+    async def _write(
+        self, request: AtomicRequest, receipt: Receipt, producer: ProducerIdAndEpoch, timeout_s: float
+    ) -> Receipt:
+        """Append the batches and commit, or abort and raise the reason."""
+        transactional_id = request.transactional_id
+
+        async def append(batch: PartitionBatches) -> Published:
+            data = _transactional(batch.batches, producer)
+            return await self._publish.publish(
+                request.caller, batch.topic, batch.partition, (data,), timeout_s, transactional_id
+            )
+
+        batches = await request.batches(receipt.partition_counts)
+        async with asyncio.TaskGroup() as tasks:
+            appends = [tasks.create_task(append(batch)) async for batch in in_slices(batches)]
+        results = [task.result() for task in appends]
+        errors = [result.error for result in results if result.error is not None]
+        if not errors:
+            receipt = msgspec.structs.replace(receipt, offsets=tuple(result.offsets[0] for result in results))
+        end = EndTransaction(
+            transactional_id, producer, commit=not errors, bumps_epoch=True, receipt=msgspec.msgpack.encode(receipt)
+        )
+        await self._end.call_target(end, timeout_s)
+        if errors:
+            raise min(errors, key=lambda error: error.retriable)
+        return receipt
+
+
+def _transactional(batch: Buffer, producer: ProducerIdAndEpoch) -> bytes:
+    header = parse_header(batch)._replace(
+        attributes=TRANSACTIONAL_BIT, producer_id=producer.producer_id, producer_epoch=producer.epoch, base_sequence=0
+    )
+    return seal(header, memoryview(batch)[HEADER_BYTES:])

@@ -1,0 +1,171 @@
+"""The pure transaction coordinator, with late and repeated requests, refused appends and failovers."""
+
+import random
+from typing import Any
+
+import pytest
+
+from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
+from ottla.cluster.coordination.step import PendingReply
+from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.transactions import coordinator
+from ottla.cluster.transactions.coordinator import FENCING_EPOCH, TransactionCoordinator, TransactionStep
+from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState
+from ottla.cluster.transactions.requests import (
+    TRANSACTION_PARTITIONS_MAX,
+    TRANSACTION_TOPICS_MAX,
+    AddPartitions,
+    CompleteTransaction,
+    EndTransaction,
+    ExpireIds,
+    InitProducer,
+)
+from ottla.errors import ErrorCode, OttlaError
+from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.storage.log_config import LogConfig
+from tests.seeds import seeds
+
+TIMEOUT_MS = 1000
+
+
+class Shard:
+    """Runs a coordinator on a list of records. The test decides when they are committed."""
+
+    def __init__(self, *log: TransactionRecord) -> None:
+        self.log = list(log)
+        self.now = Timestamps(0, 10**12)
+        self.refuses = False
+        self.answers: list[Any] = []
+        self.appended: list[TransactionStep] = []
+        self.fail_over(0)
+
+    def fail_over(self, surviving_steps: int) -> None:
+        self.log += [record for step in self.appended[:surviving_steps] for record in step.records]
+        self.machine, self.appended = TransactionCoordinator(), []
+        for record in self.log:
+            self.machine.read(*record.encoded(), self.now)
+        list(self.machine.read_all())
+        self.machine.loaded(self.now)
+
+    def send(self, request: Any) -> int:
+        """Return the index that the answer will have."""
+        number = len(self.answers)
+        self.answers.append(None)
+        self.machine.supply_producer_id(100 + number)
+        before = self.machine.latest(request.key)
+        try:
+            self.perform(request.decide(self.machine, PendingReply(number), self.now))
+        except OttlaError as error:
+            self.answers[number] = error
+            assert self.machine.latest(request.key) is before
+        return number
+
+    def perform(self, step: TransactionStep) -> None:
+        if not step.records:
+            self._apply(step)
+        elif self.refuses and step.on_failure:
+            step.on_failure(CoordinatorNotAvailableError())
+        else:
+            self.appended.append(step)
+
+    def _apply(self, step: TransactionStep) -> None:
+        self.log += step.records
+        self.machine.replay(step.records)
+        for number, answer in step.answers:
+            self.answers[number] = answer
+
+    def commit(self) -> None:
+        while self.appended:
+            self._apply(self.appended.pop(0))
+
+    def complete(self) -> None:
+        for decision in self.machine.take_decisions():
+            self.send(CompleteTransaction(decision.transactional_id, decision))
+
+    def sleep(self, duration_ms: int) -> None:
+        self.now = Timestamps(self.now.now_ms + duration_ms, self.now.wall_ms + duration_ms)
+
+    def call(self, request: Any) -> Any:
+        number = self.send(request)
+        self.commit()
+        answer = self.answers[number]
+        return answer.code if isinstance(answer, OttlaError) else answer
+
+
+def call_with_faults(shard: Shard, request: Any, rng: random.Random, late: list[Any]) -> Any:
+    """Repeat a request until it gets a final answer."""
+    for _ in range(200):
+        shard.refuses = rng.random() < 0.1
+        if late:
+            shard.send(rng.choice(late[-4:]))
+        number = shard.send(request)
+        shard.sleep(rng.choice((1,) * 12 + (TIMEOUT_MS,)))
+        shard.perform(shard.machine.expire("p", shard.now))
+        shard.refuses = False
+        if rng.random() < 0.15:
+            shard.fail_over(rng.randint(0, 2))
+        if rng.random() < 0.7:
+            shard.commit()
+        if rng.random() < 0.6:
+            shard.complete()
+        answer = shard.answers[number]
+        if answer is not None and not getattr(answer, "retriable", False):
+            return answer
+    raise AssertionError(f"{request} never succeeds")
+
+
+@pytest.mark.parametrize("bumps_epoch", [False, True])
+@pytest.mark.parametrize("seed", seeds(200))
+def test_the_answers_match_the_decisions_beyond_the_last_epoch(seed: int, bumps_epoch: bool) -> None:
+    """X4. Each transaction has a partition of its own, which identifies it in the log."""
+    rng = random.Random(seed)
+    producer = ProducerIdAndEpoch(1, FENCING_EPOCH - rng.randint(1, 6))
+    shard, late = Shard(TransactionRecord("p", TransactionMetadata(producer, TIMEOUT_MS))), list[Any]()
+    committed = []
+    for number in range(20):
+        add = AddPartitions("p", producer, (("t", number),))
+        is_added = not isinstance(call_with_faults(shard, add, rng, late), OttlaError)
+        end = EndTransaction("p", producer, is_added and rng.random() < 0.7, bumps_epoch)
+        answer = call_with_faults(shard, end, rng, late)
+        if isinstance(answer, OttlaError):
+            assert answer.code == ErrorCode.PRODUCER_FENCED
+            answer = call_with_faults(shard, InitProducer("p", TIMEOUT_MS, producer), rng, late)
+        elif end.commit:
+            committed.append(add.partitions)
+        assert answer.epoch < FENCING_EPOCH
+        if answer != producer:
+            late += add, end
+        producer = answer
+    states = [record.metadata for record in shard.log if record.metadata]
+    assert [state.partitions for state in states if state.state is TransactionState.PREPARE_COMMIT] == committed
+    assert Shard(*shard.log).machine.committed == shard.machine.committed
+    assert producer.producer_id != 1 or not bumps_epoch
+
+
+def begin(shard: Shard, name: str, partitions: int = 1) -> Any:
+    producer = shard.call(InitProducer(name, TIMEOUT_MS))
+    topics = (f"{index % TRANSACTION_TOPICS_MAX:0249}" for index in range(partitions))
+    return shard.call(AddPartitions(name, producer, tuple((topic, index) for index, topic in enumerate(topics))))
+
+
+def test_only_unused_ids_without_a_transaction_expire_or_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "IDS_MAX", 3)
+    shard = Shard()
+    begin(shard, "open")
+    answers = [shard.call(InitProducer(name, TIMEOUT_MS)) for name in ("oldest", "old", "new")]
+    assert answers[-1] == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    shard.sleep(coordinator.EVICTABLE_MS)
+    shard.call(InitProducer("new", TIMEOUT_MS))
+    assert shard.machine.committed.keys() == {"open", "old", "new"}
+    assert shard.call(ExpireIds(5000)) == 1
+    assert Shard(*shard.log).machine.committed.keys() == {"open", "new"}
+    assert shard.call(EndTransaction("old", answers[1], False, True)) == ErrorCode.INVALID_PRODUCER_ID_MAPPING
+
+
+def test_partitions_are_bounded_and_the_largest_state_fits_into_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "PARTITIONS_MAX", TRANSACTION_PARTITIONS_MAX)
+    shard = Shard()
+    assert begin(shard, "a", TRANSACTION_PARTITIONS_MAX + 1) == ErrorCode.TRANSACTION_ABORTABLE
+    begin(shard, "b", TRANSACTION_PARTITIONS_MAX)
+    assert 500_000 < len(shard.log[-1].encoded()[1] or b"") < 0.9 * LogConfig().max_message_bytes
+    assert begin(shard, "c") == ErrorCode.COORDINATOR_NOT_AVAILABLE

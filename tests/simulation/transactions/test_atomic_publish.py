@@ -1,0 +1,150 @@
+"""PublishAtomic commits all of a request's records once, or none, whichever node dies at whichever moment."""
+
+import asyncio
+from contextlib import suppress
+from typing import Any
+
+import grpc.aio
+import pytest
+
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
+from ottla.cluster.security.caller import ANONYMOUS
+from ottla.cluster.transactions import coordinator
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, NewTopic
+from ottla.lab.sim_channels import SimChannels
+from ottla.lab.sim_cluster import until
+from ottla.v1 import log_pb2, messaging_pb2_grpc
+from ottla.v1 import messaging_pb2 as pb
+from tests.callers import ANYBODY
+from tests.seeds import seeds
+from tests.simulation.brokers import TOPIC
+from tests.simulation.transactions.clients import (
+    LIMIT_S,
+    PARTITIONS,
+    RawProducer,
+    TransactionCluster,
+    simulated,
+    transaction_cluster,
+)
+
+
+def request_of(name: str, **fields: Any) -> pb.PublishAtomicRequest:
+    """Return a request with one record for each partition."""
+    records = [log_pb2.Record(value_text=name)]
+    publishes = [
+        pb.PublishRequest(topic=TOPIC, partition=index, records=records, **fields) for index in range(PARTITIONS)
+    ]
+    return pb.PublishAtomicRequest(publishes=publishes, request_id=name)
+
+
+async def publish(
+    cluster: TransactionCluster, request: pb.PublishAtomicRequest, node: int = 0, principal: str = ANONYMOUS
+) -> list[tuple[int, int]]:
+    broker = cluster.brokers()[node]
+    listener = GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, RequestDurations())
+    response = await listener.one(ANYBODY._replace(principal=principal), request, 20)
+    return [(record.partition, record.offset) for published in response.published for record in published.records]
+
+
+@pytest.mark.parametrize("seed", seeds(20))
+@simulated
+async def test_a_request_that_is_interrupted_by_a_crash_is_committed_once_or_not_at_all(seed: int) -> None:
+    async with transaction_cluster(seed) as cluster:
+        rng, channels, loop = cluster.stream("test"), SimChannels(cluster), asyncio.get_running_loop()
+        await publish(cluster, request_of("first"))
+        began_s = loop.time()
+        await publish(cluster, request_of("second"))
+        took_s, confirmed = loop.time() - began_s, {"first", "second"}
+
+        async def call(name: str, node: int) -> None:
+            stub: Any = messaging_pb2_grpc.MessagingServiceStub(channels.open(cluster.address(node)))
+            with suppress(grpc.aio.AioRpcError):
+                await stub.PublishAtomic(request_of(name), timeout=5)
+                confirmed.add(name)
+
+        async def crash(node: int) -> None:
+            await asyncio.sleep(rng.uniform(0, 1.3 * took_s))
+            await cluster.cut_power(node)
+            await cluster.start(node)
+
+        for name in "abcde":
+            node = rng.choice(cluster.ids)
+            await asyncio.gather(call(name, node), crash(rng.choice((node, *cluster.ids))))
+            if rng.random() < 0.3:
+                await cluster.until_stable()
+            if rng.random() < 0.7:
+                one, other = await asyncio.gather(*(publish(cluster, request_of(name), node) for node in (0, 1)))
+                assert one == other
+                confirmed.add(name)
+        values = await cluster.final_values()
+        assert sorted(values) == sorted([*confirmed.union(values)] * PARTITIONS)
+
+
+@simulated
+async def test_a_refusal_by_one_partition_aborts_all_and_a_corrected_request_is_written() -> None:
+    async with transaction_cluster() as cluster:
+        compacted = NewTopic(name="keyed", partitions=1, configs={"cleanup.policy": "compact"})
+        await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(compacted,)), LIMIT_S)
+        request = request_of("a")
+        record = request.publishes.add(topic="keyed").records.add(value_text="a")
+        with pytest.raises(OttlaError, match="only records with a key") as refused:
+            await publish(cluster, request)
+        assert not refused.value.retriable
+        assert await cluster.final_values() == []
+        record.key_text = "k"
+        await publish(cluster, request)
+        assert await cluster.final_values() == ["a"] * PARTITIONS
+
+
+@simulated
+async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_partitions() -> None:
+    async with transaction_cluster() as cluster:
+        publishes = [
+            pb.PublishRequest(topic=TOPIC, records=[log_pb2.Record(key_text=key)]) for key in "abcdefghijklmnopq"
+        ]
+        request = pb.PublishAtomicRequest(publishes=publishes, request_id="a")
+        positions = await publish(cluster, request)
+        assert len(set(positions)) == len(publishes)
+        await cluster.brokers()[0].admin.change(ANYBODY, CreatePartitions(topic=TOPIC, total_count=5), LIMIT_S)
+        await cluster.restart(cluster.coordinator)
+        assert await publish(cluster, request, 1) == positions
+        with pytest.raises(OttlaError, match="had other records"):
+            await publish(cluster, request_of("a"))
+
+
+@simulated
+async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "IDS_MAX", 2)
+    monkeypatch.setattr(coordinator, "KEPT_MS", 25_000)
+    async with transaction_cluster() as cluster:
+        for name in "ab":
+            await publish(cluster, request_of(name))
+        with pytest.raises(OttlaError, match="no room for more outcomes"):
+            await publish(cluster, request_of("c"))
+        await publish(cluster, request_of("a"), principal="User:b")
+        ids = cluster.coordinator.transaction_coordinators.runtime.shard("").machine.committed
+        with pytest.raises(OttlaError, match="reserved"):
+            await RawProducer(cluster, True, next(iter(ids))).init()
+        await until(lambda: len(ids) < 2, 2 * LIMIT_S, "the expiry")
+        await publish(cluster, request_of("c"))
+        assert await cluster.final_values() == [*"abac"] * PARTITIONS
+        assert len([*cluster.leader(TOPIC).partitions.serve(TOPIC, 0).log.active_producers()]) <= 2
+
+
+@simulated
+async def test_wrong_requests_write_nothing() -> None:
+    unknown_topic = request_of("a")
+    unknown_topic.publishes[2].topic = "unknown"
+    async with transaction_cluster(initial_metadata_level=2) as cluster:
+        for request, message in (
+            (pb.PublishAtomicRequest(), "0 publishes"),
+            (request_of("a", delay_ms=1), "is delayed"),
+            (request_of("a", request_id="b"), "has a request id"),
+            (unknown_topic, "no topic 'unknown'"),
+            (request_of("a"), "raise-level 3"),
+        ):
+            with pytest.raises(OttlaError, match=message):
+                await publish(cluster, request)
+        assert cluster.fetch(0).high_watermark == 0
