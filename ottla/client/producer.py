@@ -183,7 +183,6 @@ class Producer:
         After TransactionAbortedError, run the transaction again. After ProducerFencedError or UnknownCommitError, close
         the producer. Any other error has aborted the transaction, and would occur again.
         """
-        self._check_open()
         if self._transactions is None:
             raise ClientError("this producer has no transactions; create it with Producer(..., transactional_id=...)")
         return Transaction(self._transactions, None if consumer is None else consumer.group_session, self._prepare)

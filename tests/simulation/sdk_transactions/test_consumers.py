@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from typing import Any
 
 import pytest
 
@@ -10,7 +11,7 @@ from ottla import App, ClientError, Consumer, Message, OffsetSpec, Producer, Tra
 from ottla.client.cluster_view import ClusterView
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
-from ottla.v1 import messaging_pb2
+from ottla.v1 import messaging_pb2, messaging_pb2_grpc
 from tests.seeds import seeds
 from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, simulated, with_clients
 
@@ -56,7 +57,19 @@ async def read_with_pull(clients: Clients, values: Values) -> None:
             await view.ask_messaging(lambda stub, _: stub.Acknowledge(acknowledge))
 
 
-READERS = [read_with_consumer, read_with_app, read_with_pull]
+async def read_with_consume(clients: Clients, values: Values) -> None:
+    channel = ClusterView(clients.addresses).channel(clients.addresses[0])
+    stream: Any = messaging_pb2_grpc.MessagingServiceStub(channel).Consume()
+    request = messaging_pb2.ConsumeRequest()
+    request.subscribe.group, request.subscribe.topics[:] = "copiers", [SOURCE.topic]
+    await stream.write(request)
+    while True:
+        for delivery in (await stream.read()).records:
+            values.append(delivery.record.value)
+            await stream.write(messaging_pb2.ConsumeRequest(ack=[delivery.ack_id]))
+
+
+READERS = [read_with_consumer, read_with_app, read_with_pull, read_with_consume]
 
 
 async def until_committed(clients: Clients, offset: int) -> None:
@@ -138,6 +151,19 @@ async def test_an_abort_rewinds_the_consumer(clients: Clients) -> None:
     await clients.fill_source(b"aborted")
     await copy(producer, consumer)
     assert (await clients.values(), await clients.committed()) == ([b"1", b"2", b"3"], 8)
+
+
+@simulated
+async def test_the_records_that_a_stopped_producer_has_refused_come_again(clients: Clients) -> None:
+    await clients.fill_source(b"1")
+    stopped, consumer = await clients.producer(), await clients.member()
+    await stopped.stop()
+    (record,) = await consumer.poll(10)
+    with pytest.raises(ClientError, match="stopped"):
+        async with stopped.transaction(consumer) as tx:
+            await tx.send(TARGET.topic, record.value)
+    await copy(await clients.producer(), consumer)
+    assert await clients.values() == [b"1"]
 
 
 @pytest.mark.parametrize("knows", [False, True])
