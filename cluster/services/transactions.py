@@ -68,7 +68,7 @@ class TransactionService:
             raise InvalidTransactionTimeoutError(
                 f"a transaction timeout of {timeout_ms} ms: use 1 to {limit_ms}, or raise transaction.max.timeout.ms"
             )
-        return await self._coordinators.call(InitProducer(transactional_id, timeout_ms, current))
+        return await self._coordinators.call(InitProducer(transactional_id, timeout_ms, current, caller.principal))
 
     async def add_partitions(
         self, caller: Caller, transactional_id: str, producer: ProducerIdAndEpoch, partitions: Sequence[TopicPartition]

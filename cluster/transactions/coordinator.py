@@ -4,9 +4,9 @@
 so that they need not wait for each other. Answers and markers depend only on committed records.
 """
 
-from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from collections import Counter, deque
+from collections.abc import Iterable, Iterator
+from itertools import islice, takewhile
 from typing import NamedTuple
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
@@ -22,14 +22,11 @@ FENCING_EPOCH = 2**15 - 1
 """The last epoch. Only markers have it; a producer gets a new id instead."""
 PUBLISH_PREFIX = "__publish/"
 """The id of an atomic publish is this, a hash of its principal, a slash, and a hash of its request id."""
-IDS_MAX = 10_000
-"""The limit for the ids that clients name, and separately for the atomic publishes of each principal."""
+OWNER_BYTES_MAX = 6 << 20
+"""The memory for the ids of one principal, and separately for its atomic publishes: about 10,000 of either."""
+TOTAL_BYTES_MAX = 4 * OWNER_BYTES_MAX
 EVICTABLE_MS = 3_600_000
-"""At that limit, a new id replaces one that was unused for this long."""
-PARTITIONS_MAX = 200_000
-"""The limit for the partitions of all open transactions."""
-RECEIPT_BYTES_MAX = 2 << 20
-"""The limit for all receipts. One principal may use a quarter."""
+"""At these limits, ids that were unused for this long are deleted. At its own, a principal evicts only its own."""
 IDS_PER_STEP = 200
 RETRY_ABORT_MS = 500
 
@@ -46,16 +43,19 @@ class Decision(NamedTuple):
     offset: int
 
 
-class _Owner:
-    """Ids that share a limit and an expiry time, the least recently updated one first."""
-
-    def __init__(self) -> None:
-        self.ids: dict[str, TransactionMetadata] = {}
-        self.receipt_bytes = 0
+def _is_publish(transactional_id: str) -> bool:
+    return transactional_id.startswith(PUBLISH_PREFIX)
 
 
-def _owner_of(transactional_id: str) -> str:
-    return transactional_id.rpartition("/")[0] if transactional_id.startswith(PUBLISH_PREFIX) else ""
+def _owner(transactional_id: str, metadata: TransactionMetadata) -> str:
+    return transactional_id.rpartition("/")[0] if _is_publish(transactional_id) else metadata.principal
+
+
+def _size(transactional_id: str, metadata: TransactionMetadata | None) -> int:
+    """Estimate the memory of an id in bytes."""
+    if metadata is None:
+        return 0
+    return 500 + len(transactional_id) + len(metadata.receipt) + 150 * len(metadata.partitions)
 
 
 def aborted(metadata: TransactionMetadata, previous: ProducerIdAndEpoch | None) -> TransactionMetadata:
@@ -77,8 +77,10 @@ class TransactionCoordinator:
         self.committed: dict[str, TransactionMetadata] = {}
         self.applied_offset = -1
         """The offset of the last committed step."""
-        self._owners: dict[str, _Owner] = {}
-        self._partitions = self._receipt_bytes = 0
+        self._latest: dict[str, TransactionMetadata] = {}
+        """The least recently updated id comes first."""
+        self._owner_bytes = Counter[str]()
+        self._total_bytes = 0
         self._loading: dict[bytes, bytes] = {}
         self._timeouts_ms: dict[str, int] = {}
         """When each open transaction times out, on the monotonic clock."""
@@ -136,21 +138,17 @@ class TransactionCoordinator:
 
     def latest(self, transactional_id: str) -> TransactionMetadata | None:
         """Return the state that an id will have once all appended records are committed."""
-        owner = self._owners.get(_owner_of(transactional_id))
-        return None if owner is None else owner.ids.get(transactional_id)
+        return self._latest.get(transactional_id)
 
     def write(self, transactional_id: str, metadata: TransactionMetadata, now: Timestamps) -> TransactionStep:
         """Store the next state of an id. Raises CoordinatorNotAvailableError at a limit."""
         before = self.latest(transactional_id)
-        records = self._make_room(transactional_id, now) if before is None else []
-        if self._partitions + len(metadata.partitions) - len(before.partitions if before else ()) > PARTITIONS_MAX:
-            raise CoordinatorNotAvailableError(
-                f"the open transactions of this coordinator have {self._partitions} partitions, and the limit is "
-                f"{PARTITIONS_MAX}: try again when some have ended"
-            )
+        records = self._make_room(transactional_id, metadata, now)
         if metadata.state is TransactionState.ONGOING and (before is None or not before.state.is_open):
             metadata = metadata._replace(start_ms=now.wall_ms)
             self._timeouts_ms[transactional_id] = now.now_ms + metadata.timeout_ms
+            if _is_publish(transactional_id):
+                self._publishers.remove(metadata.producer)
         return self._append([*records, TransactionRecord(transactional_id, metadata._replace(update_ms=now.wall_ms))])
 
     def complete(self, decision: Decision, now: Timestamps) -> TransactionStep:
@@ -167,7 +165,7 @@ class TransactionCoordinator:
             self._publishers.append(bumped(metadata.producer))
             return TransactionStep()
 
-        if _owner_of(transactional_id) and metadata.producer.epoch + 2 < FENCING_EPOCH:
+        if _is_publish(transactional_id) and metadata.producer.epoch + 2 < FENCING_EPOCH:
             step.on_commit = release_producer
         return step
 
@@ -185,32 +183,42 @@ class TransactionCoordinator:
         return TransactionStep(records=records, on_failure=revert)
 
     def _set_latest(self, transactional_id: str, metadata: TransactionMetadata | None) -> None:
-        name = _owner_of(transactional_id)
-        owner = self._owners.get(name) or self._owners.setdefault(name, _Owner())
-        for sign, counted in ((-1, owner.ids.pop(transactional_id, None)), (1, metadata)):
+        for sign, counted in ((-1, self._latest.pop(transactional_id, None)), (1, metadata)):
             if counted is not None:
-                self._partitions += sign * len(counted.partitions)
-                self._receipt_bytes += sign * len(counted.receipt)
-                owner.receipt_bytes += sign * len(counted.receipt)
+                owner, size = _owner(transactional_id, counted), sign * _size(transactional_id, counted)
+                self._total_bytes += size
+                self._owner_bytes[owner] += size
+                if not self._owner_bytes[owner]:
+                    del self._owner_bytes[owner]
         if metadata is not None:
-            owner.ids[transactional_id] = metadata
-        elif not owner.ids:
-            del self._owners[name]
+            self._latest[transactional_id] = metadata
         if metadata is None or not metadata.state.is_open:
             self._timeouts_ms.pop(transactional_id, None)
 
-    def _make_room(self, transactional_id: str, now: Timestamps) -> list[TransactionRecord]:
-        """Return the tombstones that a new id needs."""
-        owner = self._owners.get(_owner_of(transactional_id))
-        if owner is None or len(owner.ids) < IDS_MAX:
+    def _make_room(
+        self, transactional_id: str, metadata: TransactionMetadata, now: Timestamps
+    ) -> list[TransactionRecord]:
+        """Return the tombstones that a larger state needs. The end of a transaction is never refused."""
+        owner = _owner(transactional_id, metadata)
+        growth = _size(transactional_id, metadata) - _size(transactional_id, self.latest(transactional_id))
+        excess = growth + max(self._owner_bytes[owner] - OWNER_BYTES_MAX, self._total_bytes - TOTAL_BYTES_MAX)
+        if min(growth, excess) <= 0 or metadata.state.is_prepared:
             return []
-        unused = next(_unused(owner.ids, now.wall_ms - EVICTABLE_MS), None)
-        if unused is None:
-            raise CoordinatorNotAvailableError(
-                f"this coordinator has {IDS_MAX} transactional ids that were used in the last hour: let producers "
-                "keep their ids when they restart"
-            )
-        return [TransactionRecord(unused, None)]
+        tombstones = []
+        for name, unused in takewhile(
+            lambda item: now.wall_ms - item[1].update_ms >= EVICTABLE_MS, self._latest.items()
+        ):
+            is_evictable = _owner(name, unused) == owner or self._owner_bytes[owner] + growth <= OWNER_BYTES_MAX
+            if is_evictable and name != transactional_id and not unused.state.is_open:
+                tombstones.append(TransactionRecord(name, None))
+                excess -= _size(name, unused)
+                if excess <= 0:
+                    return tombstones
+        remedy = "send fewer and larger requests" if _is_publish(transactional_id) else "let producers reuse their ids"
+        raise CoordinatorNotAvailableError(
+            f"this coordinator has no room for more transactions: this principal uses {self._owner_bytes[owner]} of "
+            f"{OWNER_BYTES_MAX} bytes, and all use {self._total_bytes} of {TOTAL_BYTES_MAX}; try again, and {remedy}"
+        )
 
     # Producer ids.
 
@@ -225,18 +233,14 @@ class TransactionCoordinator:
             raise ProducerIdNeededError("the coordinator has no unused producer id yet: try again")
         return ProducerIdAndEpoch(producer_id, 0)
 
-    def new_publisher(self, transactional_id: str) -> ProducerIdAndEpoch:
-        """Return a producer with an unused epoch, for an atomic publish.
+    def new_publisher(self) -> ProducerIdAndEpoch:
+        """Return a producer with an unused epoch for an atomic publish. It stays available until `write` stores it.
 
-        Raises ProducerIdNeededError, and CoordinatorNotAvailableError if there is no room for its outcome.
+        Raises ProducerIdNeededError.
         """
-        owner = self._owners.get(_owner_of(transactional_id)) or _Owner()
-        if len(owner.ids) >= IDS_MAX or max(4 * owner.receipt_bytes, self._receipt_bytes) >= RECEIPT_BYTES_MAX:
-            raise CoordinatorNotAvailableError(
-                f"this coordinator has no room for more outcomes of atomic publishes; it keeps {len(owner.ids)} of "
-                "this principal, each for five minutes: send fewer and larger requests"
-            )
-        return self._publishers.pop() if self._publishers else self.new_producer()
+        if not self._publishers:
+            self._publishers.append(self.new_producer())
+        return self._publishers[-1]
 
     # Time.
 
@@ -261,12 +265,9 @@ class TransactionCoordinator:
     def expire_ids(self, expiration_ms: int, now: Timestamps) -> TransactionStep:
         """Delete up to IDS_PER_STEP ids that were unused for `expiration_ms`, or are old atomic publishes."""
         tombstones = (
-            TransactionRecord(transactional_id, None)
-            for name, owner in self._owners.items()
-            for transactional_id in _unused(owner.ids, now.wall_ms - (KEPT_MS if name else expiration_ms))
+            TransactionRecord(name, None)
+            for name, metadata in self._latest.items()
+            if now.wall_ms - metadata.update_ms >= (KEPT_MS if _is_publish(name) else expiration_ms)
+            and not metadata.state.is_open
         )
         return self._append(list(islice(tombstones, IDS_PER_STEP)))
-
-
-def _unused(ids: Mapping[str, TransactionMetadata], since_ms: int) -> Iterator[str]:
-    return (name for name, metadata in ids.items() if metadata.update_ms <= since_ms and not metadata.state.is_open)

@@ -66,6 +66,8 @@ class TransactionMetadata(NamedTuple):
     """The same producer before its last epoch bump, of which it may not know yet. None if another one has fenced it."""
     receipt: bytes = b""
     """What the nodes store about an atomic publish, to answer its retries."""
+    principal: str = ""
+    """That of the producer, for its share of the coordinator's memory."""
 
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
@@ -97,6 +99,7 @@ class _Value(KafkaMessage):
     previous_producer_id: int = -1
     last_producer_epoch: int = -1
     receipt: bytes = b""
+    principal: str = ""
 
     FIELDS: ClassVar[tuple[Field, ...]] = (
         Field("producer_id", "int64", 0, 1),
@@ -108,8 +111,9 @@ class _Value(KafkaMessage):
         Field("start_ms", "int64", 0, 1),
         Field("previous_producer_id", "int64", 1, 1, tag=0),
         Field("last_producer_epoch", "int16", 1, 1, tag=4),
-        # Kafka does not have this tag, and its tools skip it.
+        # Kafka does not have these tags, and its tools skip them.
         Field("receipt", "bytes", 1, 1, tag=100),
+        Field("principal", "string", 1, 1, tag=101),
     )
 
 
@@ -140,6 +144,7 @@ class TransactionRecord(NamedTuple):
             update_ms=metadata.update_ms,
             start_ms=metadata.start_ms,
             receipt=metadata.receipt,
+            principal=metadata.principal,
         )
         if metadata.previous is not None:
             value.previous_producer_id, value.last_producer_epoch = metadata.previous
@@ -166,5 +171,6 @@ def decode_record(key: bytes, data: bytes) -> TransactionRecord:
         value.update_ms,
         previous if previous.epoch >= 0 else None,
         bytes(value.receipt),
+        value.principal,
     )
     return TransactionRecord(transactional_id, metadata)

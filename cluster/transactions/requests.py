@@ -39,6 +39,7 @@ class InitProducer(Struct, frozen=True):
     key: str
     timeout_ms: int
     current: ProducerIdAndEpoch | None = None
+    principal: str = ""
 
     def decide(
         self, coordinator: TransactionCoordinator, pending_reply: PendingReply[ProducerIdAndEpoch], now: Timestamps
@@ -59,7 +60,7 @@ class InitProducer(Struct, frozen=True):
             producer = metadata.producer if is_repeated else bumped(metadata.producer)
             if producer.epoch >= FENCING_EPOCH:
                 producer = coordinator.new_producer()
-        metadata = TransactionMetadata(producer, self.timeout_ms, previous=self.current)
+        metadata = TransactionMetadata(producer, self.timeout_ms, previous=self.current, principal=self.principal)
         return coordinator.write(self.key, metadata, now).answer(pending_reply, producer)
 
 
@@ -177,7 +178,7 @@ class BeginPublish(Struct, frozen=True):
         """Store a new transaction, or find the earlier one."""
         metadata = coordinator.latest(self.key)
         if metadata is None or metadata.state is TransactionState.COMPLETE_ABORT:
-            partitions, producer = _within_limits(self.partitions), coordinator.new_publisher(self.key)
+            partitions, producer = _within_limits(self.partitions), coordinator.new_publisher()
             metadata = TransactionMetadata(
                 producer, self.timeout_ms, TransactionState.ONGOING, partitions, receipt=self.receipt
             )

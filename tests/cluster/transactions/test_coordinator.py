@@ -149,23 +149,25 @@ def begin(shard: Shard, name: str, partitions: int = 1) -> Any:
 
 
 def test_only_unused_ids_without_a_transaction_expire_or_are_evicted(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "IDS_MAX", 3)
+    monkeypatch.setattr(coordinator, "OWNER_BYTES_MAX", 1700)
     shard = Shard()
+    shard.call(InitProducer("other", TIMEOUT_MS, principal="User:other"))
     begin(shard, "open")
+    shard.fail_over(0)
     answers = [shard.call(InitProducer(name, TIMEOUT_MS)) for name in ("oldest", "old", "new")]
     assert answers[-1] == ErrorCode.COORDINATOR_NOT_AVAILABLE
     shard.sleep(coordinator.EVICTABLE_MS)
     shard.call(InitProducer("new", TIMEOUT_MS))
-    assert shard.machine.committed.keys() == {"open", "old", "new"}
-    assert shard.call(ExpireIds(5000)) == 1
+    assert shard.machine.committed.keys() == {"other", "open", "old", "new"}
+    assert shard.call(ExpireIds(5000)) == 2
     assert Shard(*shard.log).machine.committed.keys() == {"open", "new"}
     assert shard.call(EndTransaction("old", answers[1], False, True)) == ErrorCode.INVALID_PRODUCER_ID_MAPPING
 
 
 def test_partitions_are_bounded_and_the_largest_state_fits_into_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "PARTITIONS_MAX", TRANSACTION_PARTITIONS_MAX)
+    monkeypatch.setattr(coordinator, "TOTAL_BYTES_MAX", 2 << 20)
     shard = Shard()
     assert begin(shard, "a", TRANSACTION_PARTITIONS_MAX + 1) == ErrorCode.TRANSACTION_ABORTABLE
     begin(shard, "b", TRANSACTION_PARTITIONS_MAX)
     assert 500_000 < len(shard.log[-1].encoded()[1] or b"") < 0.9 * LogConfig().max_message_bytes
-    assert begin(shard, "c") == ErrorCode.COORDINATOR_NOT_AVAILABLE
+    assert begin(shard, "c", TRANSACTION_PARTITIONS_MAX) == ErrorCode.COORDINATOR_NOT_AVAILABLE

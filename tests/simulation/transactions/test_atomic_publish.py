@@ -116,12 +116,12 @@ async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_par
 
 @simulated
 async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "IDS_MAX", 2)
+    monkeypatch.setattr(coordinator, "OWNER_BYTES_MAX", 2100)
     monkeypatch.setattr(coordinator, "KEPT_MS", 25_000)
     async with transaction_cluster() as cluster:
         for name in "ab":
             await publish(cluster, request_of(name))
-        with pytest.raises(OttlaError, match="no room for more outcomes"):
+        with pytest.raises(OttlaError, match="no room for more transactions"):
             await publish(cluster, request_of("c"))
         await publish(cluster, request_of("a"), principal="User:b")
         ids = cluster.coordinator.transaction_coordinators.runtime.shard("").machine.committed
