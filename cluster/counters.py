@@ -85,6 +85,13 @@ class ConsumerCounters:
         self.expired = self.hot_keys = 0
 
 
+class TransactionCounters:
+    """Counts the transactions that this node's coordinators have completed. Timeouts also count as aborts."""
+
+    def __init__(self) -> None:
+        self.commits = self.aborts = self.timeouts = 0
+
+
 class RequestDurations:
     """Records how long client requests took, by API name of the Kafka protocol."""
 

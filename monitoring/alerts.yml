@@ -93,6 +93,18 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind: `ottla groups describe {{ $labels.group }}` says why"
 
+      - alert: OttlaTransactionIsOld
+        expr: ottla_transactions_oldest_age_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has been open for {{ $value | humanizeDuration }}, and read_committed consumers wait for it: `ottla transactions list` names it"
+
+      - alert: OttlaTransactionHangs
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} have a transaction that does not time out: `ottla transactions find-hanging` names them"
+
       - alert: OttlaHandlersFail
         expr: max_over_time(ottla_consumergroup_outage[2m]) > 0
         for: 1m

@@ -61,6 +61,11 @@ class CommittedOffsets:
         """Return the partitions that have an offset or may be about to get one. A deletion must cover all of them."""
         return dict.fromkeys([*self.of(group), *self._coming.get(group, ()), *self.unstable(group)])
 
+    def pending_producers(self, group: str) -> list[tuple[OffsetPartition, int]]:
+        """Return the partitions whose offset is in an open transaction, each with the first such producer."""
+        by_key = self._pending[group].by_key if group in self._pending else {}
+        return [(where, next(iter(offsets))) for where, offsets in by_key.items()]
+
     def replay_pending(self, producer_id: int, record: GroupRecord) -> None:
         """Apply a record of an open transaction."""
         key, value = record

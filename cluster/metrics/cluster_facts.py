@@ -110,7 +110,7 @@ class ClusterCollector:
         offsets = await _offsets(image, reports)
         all_groups = [(report.node_id, group) for report in reports for group in report.groups]
         positions = (each for _, group in all_groups for each in group.positions)
-        behind = [each async for each in in_slices(positions) if _lag(each, offsets) > 0]
+        behind = {each: each.offset + lag async for each in in_slices(positions) if (lag := _lag(each, offsets)) > 0}
         await self._timestamps.look_up(image, behind)
         groups = []
         for node_id, group in all_groups:
@@ -121,9 +121,12 @@ class ClusterCollector:
 
     def _lag(self, position: CommittedPosition, offsets: Mapping[tuple[str, int], PartitionOffsets]) -> GroupLag:
         lag = _lag(position, offsets)
+        if lag > 0 and self._timestamps.records[position].offset >= position.offset + lag:
+            # Only markers and aborted records are left.
+            lag = 0
         lag_s = float(min(lag, 0))
         if lag > 0:
-            written_ms = self._timestamps.written_ms.get(position, -1)
+            written_ms = self._timestamps.records[position].timestamp_ms
             lag_s = max(self._now_wall_ms() - written_ms, 0) / 1000 if written_ms >= 0 else -1.0
         return GroupLag(position.topic, position.partition, position.offset, lag, lag_s)
 

@@ -52,6 +52,7 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
         *tls_families(facts.tls, wall_ms() / 1000),
         *audit_families(facts.audit),
         *_brokers_share(facts, spelling),
+        *_transactions(facts),
         *_cluster(facts),
         *_controller(facts),
         *_quorum(facts, spelling.quorum),
@@ -122,6 +123,23 @@ def _brokers_share(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Fa
         MetricKind.ANY,
         "Client connections.",
         [Sample(labels(listener=name), count) for name, count in facts.connections.items()],
+    )
+
+
+def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
+    counts = facts.transactions
+    yield _gauge("ottla_transactions_open", "Open transactions that this node coordinates.", counts.open)
+    yield _gauge("ottla_transactions_oldest_age_seconds", "The age of the oldest open transaction.", counts.oldest_s)
+    for name, meaning, value in (
+        ("committed", "Committed transactions.", counts.commits),
+        ("aborted", "Aborted transactions, for any reason.", counts.aborts),
+        ("timed_out", "Transactions that were aborted at their timeout.", counts.timeouts),
+    ):
+        yield one(f"ottla_transactions_{name}_total", MetricKind.COUNTER, meaning, value)
+    yield _gauge(
+        "kafka_server_replicamanager_partitionswithlatetransactionscount",
+        "Led partitions with a transaction that should have timed out five minutes ago.",
+        counts.late_partitions,
     )
 
 
@@ -256,6 +274,13 @@ async def _replicas(replicas: Sequence[ReplicaFacts]) -> list[Family]:
                 _at_min_isr,
                 True,
             ),
+            (
+                "cluster_partition_laststableoffsetlag",
+                MetricKind.GAUGE,
+                "Offsets that read_committed consumers cannot read yet.",
+                _last_stable_offset_lag,
+                True,
+            ),
         )
     ]
 
@@ -266,6 +291,10 @@ def _values(
     for where, each in rows:
         if each.leads or not led_only:
             yield Sample(where, value(each))
+
+
+def _last_stable_offset_lag(replica: ReplicaFacts) -> int:
+    return replica.last_stable_offset_lag
 
 
 def _size(replica: ReplicaFacts) -> int:

@@ -24,6 +24,18 @@ class ReplicaFacts(NamedTuple):
     replicas: int
     in_sync: int
     min_in_sync: int
+    last_stable_offset_lag: int = 0
+
+
+class TransactionCounts(NamedTuple):
+    """The transactions of a node's coordinators. late_partitions: those that it leads with a hanging transaction."""
+
+    open: int = 0
+    oldest_s: float = 0.0
+    late_partitions: int = 0
+    commits: int = 0
+    aborts: int = 0
+    timeouts: int = 0
 
 
 class ReplicaCounts(NamedTuple):
@@ -89,3 +101,4 @@ class NodeSnapshot(NamedTuple):
     audit: AuditCounters | None = None
     expired_records: int = 0
     hot_keys: int = 0
+    transactions: TransactionCounts = TransactionCounts()

@@ -1,35 +1,40 @@
-"""Finds the timestamps of the records that groups read next, which give their lag in time."""
+"""Finds the records that groups read next, which give their lag in time, and tell whether any record is left."""
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.reports import AGES_MAX, CommittedPosition, GetRecordTimestamps, ReporterQuery, ReporterReply
 from ottla.cluster.peers.rpc import RpcEndpoint
+from ottla.cluster.replication.next_record import NextRecord
 from ottla.kraft.metadata.image import MetadataImage
 
 
 class NextRecordTimestamps:
-    """Asks the leaders for timestamps. A group that makes no progress costs only one lookup."""
+    """Asks the leaders for the next records. A group that makes no progress costs only one lookup."""
 
     def __init__(self, reporters: RpcEndpoint[ReporterQuery, ReporterReply], timeout_s: float) -> None:
         self._reporters = reporters
         self._timeout_s = timeout_s
-        self.written_ms: dict[CommittedPosition, int] = {}
-        """The result of the last lookup; -1 where there is no record."""
+        self.records: dict[CommittedPosition, NextRecord] = {}
+        """The result of the last lookup."""
 
-    async def look_up(self, image: MetadataImage, behind: Sequence[CommittedPosition]) -> None:
-        """Look up the timestamps of the records at these positions."""
-        known = self.written_ms
-        self.written_ms = {each: known[each] for each in behind if each in known}
+    async def look_up(self, image: MetadataImage, behind: Mapping[CommittedPosition, int]) -> None:
+        """Look up the records at these positions. behind: each with the high watermark of its partition."""
+        known, self.records = self.records, {}
         by_leader: dict[int, list[CommittedPosition]] = {}
-        async for each in in_slices(behind):
-            partition = image.partition(each.topic, each.partition)
-            if each not in known and partition is not None:
-                by_leader.setdefault(partition.leader, []).append(each)
-        await asyncio.gather(*(self._look_up_at(*each) for each in by_leader.items()))
+        async for position, high_watermark in in_slices(behind.items()):
+            record = self.records[position] = known.get(position) or NextRecord(position.offset)
+            partition = image.partition(position.topic, position.partition)
+            may_change = record.is_open or (record.timestamp_ms < 0 and record.offset < high_watermark)
+            if may_change and partition is not None:
+                by_leader.setdefault(partition.leader, []).append(position)
+        await asyncio.gather(*(self._look_up_at(leader, asked[:AGES_MAX]) for leader, asked in by_leader.items()))
 
     async def _look_up_at(self, leader: int, positions: Sequence[CommittedPosition]) -> None:
-        question = GetRecordTimestamps(tuple(positions[:AGES_MAX]))
-        if found := await self._reporters.call_or_none(leader, question, self._timeout_s):
-            self.written_ms.update(zip(question.positions, found.timestamps_ms, strict=False))
+        # Each search continues where the last one has ended.
+        starts = tuple(CommittedPosition(at.topic, at.partition, self.records[at].offset) for at in positions)
+        if reply := await self._reporters.call_or_none(leader, GetRecordTimestamps(starts), self._timeout_s):
+            # Release 0.1.0 sends only timestamps.
+            records = reply.next_records or map(NextRecord, (at.offset for at in starts), reply.timestamps_ms)
+            self.records.update(zip(positions, records, strict=False))

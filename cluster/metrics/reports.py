@@ -1,7 +1,7 @@
 """Collects the partitions that a node leads and the groups that it coordinates, for metrics and for the console."""
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from msgspec import Struct
 
@@ -13,11 +13,11 @@ from ottla.cluster.groups.views import described, members_count, topics_subscrib
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
+from ottla.cluster.replication.next_record import NextRecord, find_next_record
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.records.batch import parse_header
 from ottla.retries.core import retry_summary
 
 POSITIONS_MAX = 20_000
@@ -49,13 +49,16 @@ class CommittedPosition(Struct, frozen=True, array_like=True):
 
 
 class PositionState(Struct, frozen=True, array_like=True, gc=False):
-    """A committed offset. offset_before: at the time that the console's trends compare with, -1 if unknown."""
+    """A committed offset. offset_before: at the time that the console's trends compare with, -1 if unknown.
+    is_pending: an open transaction has the next offset.
+    """
 
     topic: str
     partition: int
     offset: int
     committed_ms: int = 0
     offset_before: int = -1
+    is_pending: bool = False
 
 
 class GroupState(Struct, frozen=True, array_like=True):
@@ -111,6 +114,7 @@ class ReporterReply(Struct, frozen=True):
     report: NodeReport | None = None
     scrape_age_s: float | None = None
     timestamps_ms: Sequence[int] = ()
+    next_records: Sequence[NextRecord] = ()
 
 
 ReporterQuery = GetNodeReport | GetScrapeAge | GetRecordTimestamps
@@ -138,7 +142,8 @@ class Reporter:
             case GetScrapeAge():
                 return ReporterReply(scrape_age_s=self.scrapes.ago_s(asyncio.get_running_loop().time()))
             case GetRecordTimestamps(positions):
-                return ReporterReply(timestamps_ms=await self.ages(positions))
+                records = await self._next_records(positions)
+                return ReporterReply(timestamps_ms=[record.timestamp_ms for record in records], next_records=records)
 
     async def report(self) -> NodeReport:
         """Return the partitions that this node leads and the groups that it coordinates."""
@@ -166,11 +171,14 @@ class Reporter:
     async def _group(self, coordinator: Coordinator, group: str, earlier_offsets: EarlierOffsets) -> GroupState:
         before: dict[str, Sequence[float]] = {}
         positions, summaries = [], []
+        pending = coordinator.offsets.unstable(group)
         async for (topic, partition), at in in_slices(list(coordinator.offsets.of(group).items())):
             if topic not in before:
                 before[topic] = earlier_offsets(topic, group)
             earlier = offset_in(before[topic], partition)
-            positions.append(PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier))
+            positions.append(
+                PositionState(topic, partition, at.offset, at.committed_wall_ms, earlier, (topic, partition) in pending)
+            )
             if at.metadata:
                 summaries.append(retry_summary.read(at.metadata))
         retries, state = retry_summary.total(summaries), described(coordinator, group).state
@@ -178,15 +186,11 @@ class Reporter:
         subscribed = sorted(topics_subscribed(coordinator, group) & self._metadata.image.topics_by_name.keys())
         return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
 
-    async def ages(self, positions: Iterable[CommittedPosition]) -> list[int]:
-        """Return the timestamps of records in milliseconds since the Unix epoch."""
+    async def _next_records(self, positions: Sequence[CommittedPosition]) -> list[NextRecord]:
         led = {(each.topic, each.identity.partition): each async for each in in_slices(list(self._replicas.led()))}
-        found = []
-        for each in tuple(positions)[:AGES_MAX]:
-            partition = led.get((each.topic, each.partition))
-            found.append(-1 if partition is None else _timestamp_ms(partition, each.offset))
-            await asyncio.sleep(0)
-        return found
+        # The positions share the reads, so that the answer is in time. The next request continues a longer search.
+        reads = 3 + 100 // max(len(positions), 1)
+        return [await _next_record(led.get((at.topic, at.partition)), at.offset, reads) for at in positions[:AGES_MAX]]
 
 
 def coordinated_groups(shards: list[CoordinatorShard[Coordinator]]) -> Iterator[tuple[Coordinator, str]]:
@@ -212,11 +216,8 @@ def _led(partition: Partition) -> LedPartition:
     return LedPartition(partition.topic, number, start, partition.high_watermark)
 
 
-def _timestamp_ms(partition: Partition, offset: int) -> int:
-    """Return the timestamp of the first record in the batch that contains the offset."""
+async def _next_record(partition: Partition | None, offset: int, reads_max: int) -> NextRecord:
     try:
-        start = max(offset, partition.log.log_start_offset)
-        read = partition.read(start, 1, end_offset=partition.high_watermark)
+        return NextRecord(offset) if partition is None else await find_next_record(partition, offset, reads_max)
     except OttlaError:
-        return -1
-    return parse_header(read.batches).base_timestamp if len(read.batches) else -1
+        return NextRecord(offset)

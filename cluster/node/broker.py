@@ -63,11 +63,13 @@ from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
+from ottla.cluster.services.open_transactions import OpenTransactionService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.cluster.services.transaction_admin import TransactionAdminService
 from ottla.cluster.services.transaction_markers import MarkerSender, MarkerWriter
 from ottla.cluster.services.transactions import TransactionService
 from ottla.cluster.settings.dynamic_config import DynamicConfig
@@ -339,6 +341,19 @@ class Broker:
             coordinators, location, self.group_location, self.admin, self.rpc, self.authorizer
         )
         self.markers = MarkerWriter(self.partitions, self.coordinators, self.clock, self.authorizer)
+        self.transaction_admin = TransactionAdminService(
+            self.transactions, coordinators, location, self.admin, self.rpc
+        )
+        self.open_transactions = OpenTransactionService(
+            self.partitions,
+            coordinators,
+            self.coordinators,
+            self.markers,
+            self.admin,
+            self.rpc,
+            self.clock,
+            self.authorizer,
+        )
         self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
 
     def _make_publishing(self) -> None:

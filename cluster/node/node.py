@@ -27,6 +27,7 @@ from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
+from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -334,6 +335,7 @@ def grpc_services(
         log_dir,
         broker.acls,
         broker.users,
+        TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
     )
     groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.metadata)
     messaging = GrpcMessaging(

@@ -8,17 +8,26 @@ from ottla.cluster.counters import NodeCounters, TrafficCounters
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
-from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
+from ottla.cluster.metrics.node_snapshot import (
+    NodeSnapshot,
+    QuorumFacts,
+    ReplicaCounts,
+    ReplicaFacts,
+    TransactionCounts,
+)
 from ottla.cluster.metrics.process import process_facts
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.histogram import Durations
+from ottla.kraft.metadata.effective_config import broker_value
 from ottla.storage.disk import Disk
 
 FRESH_S = 1.0
 RECENT_S = 60.0
 """Quantiles cover the last one to two minutes."""
+LATE_MS = 300_000
+"""As in Kafka, a transaction is late if it is idle for this much longer than `transaction.max.timeout.ms`."""
 COMMIT = "commit"
 """The key for metadata commits among the request names."""
 
@@ -88,7 +97,24 @@ class NodeSurvey:
             self._counters.audit,
             self._counters.consumers.expired,
             self._counters.consumers.hot_keys,
+            await self._transactions(),
         )
+
+    async def _transactions(self) -> TransactionCounts:
+        broker, wall_ms = self._broker, self._broker.clock.wall_ms()
+        coordinators, counters = broker.transaction_coordinators.runtime, broker.transaction_coordinators.counters
+        ages_ms = [
+            metadata.age_ms(wall_ms)
+            for shard in coordinators.shards()
+            async for metadata in in_slices(list(shard.machine.open.values()))
+        ]
+        late_ms = wall_ms - broker_value(broker.admin.own_settings_layers(), "transaction.max.timeout.ms") - LATE_MS
+        late = 0
+        async for partition in in_slices(list(broker.replicas.led())):
+            oldest = partition.log.producer(next(iter(partition.log.open_transactions), -1))
+            late += oldest is not None and oldest.last_append_ms < late_ms
+        oldest_s = max(ages_ms, default=0) / 1000
+        return TransactionCounts(len(ages_ms), oldest_s, late, counters.commits, counters.aborts, counters.timeouts)
 
     def _controller_id(self) -> int:
         """Return the active controller, or -1 without a lease: a disconnected node may still know only the old one."""
@@ -134,6 +160,7 @@ def _replica(partition: Partition) -> ReplicaFacts:
         0 if state is None else len(state.replicas),
         0 if state is None else len(state.isr),
         0 if state is None else state.effective_min_isr,
+        max(partition.high_watermark - partition.last_stable_offset, 0),
     )
 
 

@@ -12,6 +12,7 @@ from typing import NamedTuple
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
+from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.transactions.errors import ProducerIdNeededError
 from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState, decode_record
 from ottla.errors import OttlaError
@@ -73,8 +74,11 @@ def bumped(producer: ProducerIdAndEpoch) -> ProducerIdAndEpoch:
 class TransactionCoordinator:
     """Implements `CoordinatorStateMachine` for transactions."""
 
-    def __init__(self) -> None:
+    def __init__(self, counters: TransactionCounters | None = None) -> None:
+        self._counters = counters or TransactionCounters()
         self.committed: dict[str, TransactionMetadata] = {}
+        self.open: dict[str, TransactionMetadata] = {}
+        """Those of `committed` whose transaction is open."""
         self.applied_offset = -1
         """The offset of the last committed step."""
         self._latest: dict[str, TransactionMetadata] = {}
@@ -126,6 +130,11 @@ class TransactionCoordinator:
                 del self.committed[transactional_id]
                 continue
             self.committed[transactional_id] = metadata
+            if metadata.state.is_open:
+                self.open[transactional_id] = metadata
+            elif self.open.pop(transactional_id, None) is not None:
+                self._counters.commits += metadata.state.is_commit
+                self._counters.aborts += not metadata.state.is_commit
             if metadata.state.is_prepared:
                 self._decisions.append(Decision(transactional_id, metadata, self.applied_offset))
 
@@ -260,7 +269,13 @@ class TransactionCoordinator:
         if metadata is None or deadline_ms is None or now.now_ms < deadline_ms:
             return TransactionStep()
         self._timeouts_ms[transactional_id] = now.now_ms + RETRY_ABORT_MS
-        return self.write(transactional_id, aborted(metadata, metadata.producer), now)
+        step = self.write(transactional_id, aborted(metadata, metadata.producer), now)
+        step.on_commit = self._count_timeout
+        return step
+
+    def _count_timeout(self) -> TransactionStep:
+        self._counters.timeouts += 1
+        return TransactionStep()
 
     def expire_ids(self, expiration_ms: int, now: Timestamps) -> TransactionStep:
         """Delete up to IDS_PER_STEP ids that were unused for `expiration_ms`, or are old atomic publishes."""

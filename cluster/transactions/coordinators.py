@@ -16,6 +16,7 @@ from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
+from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.transactions.coordinator import IDS_PER_STEP, TransactionCoordinator
 from ottla.cluster.transactions.errors import ProducerIdNeededError
@@ -54,6 +55,7 @@ class TransactionCoordinators:
         producer_ids: ProducerIds,
     ) -> None:
         self.runtime = CoordinatorRuntime[TransactionCoordinator](TRANSACTIONS_TOPIC, self, replicas, served, clock)
+        self.counters = TransactionCounters()
         self._clock = clock
         self._config = config
         self._producer_ids = producer_ids
@@ -63,7 +65,7 @@ class TransactionCoordinators:
 
     def new_machine(self) -> TransactionCoordinator:
         """Return a coordinator without ids."""
-        return TransactionCoordinator()
+        return TransactionCoordinator(self.counters)
 
     async def run_coordinators(self) -> None:
         """Load new shards and expire transactional ids until cancelled."""

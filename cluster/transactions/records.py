@@ -69,6 +69,10 @@ class TransactionMetadata(NamedTuple):
     principal: str = ""
     """That of the producer, for its share of the coordinator's memory."""
 
+    def age_ms(self, wall_ms: int) -> int:
+        """Return for how long the transaction has been open, or -1 if it is not."""
+        return max(wall_ms - self.start_ms, 0) if self.state.is_open else -1
+
 
 def by_topic(partitions: Iterable[TopicPartition]) -> dict[str, list[int]]:
     """Return the partition indexes of each topic."""

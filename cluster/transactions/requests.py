@@ -13,6 +13,7 @@ from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.transactions.coordinator import (
     FENCING_EPOCH,
+    PUBLISH_PREFIX,
     Decision,
     TransactionCoordinator,
     TransactionStep,
@@ -189,6 +190,33 @@ class BeginPublish(Struct, frozen=True):
         return TransactionStep().answer(pending_reply, metadata)
 
 
+class AbortTransaction(Struct, frozen=True, tag="abort"):
+    """Abort for an operator, and fence the producer. producer, start_ms: identify the transaction that they saw."""
+
+    key: str
+    producer: ProducerIdAndEpoch
+    start_ms: int
+
+    def decide(
+        self, coordinator: TransactionCoordinator, pending_reply: PendingReply[TransactionMetadata], now: Timestamps
+    ) -> TransactionStep:
+        """Store the decision, or repeat the answer to it."""
+        if self.key.startswith(PUBLISH_PREFIX):
+            raise InvalidTransactionStateError(f"{self.key!r} is an atomic publish: wait some seconds for its timeout")
+        metadata = coordinator.latest(self.key)
+        if metadata is not None and metadata.start_ms == self.start_ms:
+            if metadata.state is TransactionState.ONGOING and metadata.producer == self.producer:
+                return coordinator.write(self.key, aborted(metadata, None), now).answer(pending_reply, metadata)
+            is_aborted = metadata.state in (TransactionState.PREPARE_ABORT, TransactionState.COMPLETE_ABORT)
+            if is_aborted and metadata.producer == bumped(self.producer) and metadata.previous is None:
+                _require_committed(coordinator, self.key)
+                return TransactionStep().answer(pending_reply, metadata)
+        raise InvalidTransactionStateError(
+            f"this transaction of {self.key!r} is not ongoing, so nothing was aborted: `ottla transactions list` shows "
+            "the present state"
+        )
+
+
 class CompleteTransaction(Struct, frozen=True):
     """All markers of a prepared transaction are committed."""
 
@@ -264,5 +292,5 @@ def _fenced(
         )
     return ProducerFencedError(
         f"another producer has the transactional id {transactional_id!r}, in epoch {metadata.producer.epoch}: close "
-        "this one, and give each running producer its own id"
+        "this one, and give each running producer its own id. An operator's abort has the same effect"
     )

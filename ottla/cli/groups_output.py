@@ -167,6 +167,7 @@ def _partition(each: PartitionFacts) -> dict[str, Any]:
         "start": _known(each.start),
         "end": _known(each.end),
         "lag": each.lag,
+        "transaction": None if each.waits_for is None else each.waits_for._asdict(),
         "leader": _known(each.leader),
         "member_id": each.member.member_id if each.member is not None else None,
     }

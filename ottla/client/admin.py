@@ -1,4 +1,4 @@
-"""The administration client: topics, settings, offsets, groups, ACLs, users, the cluster and its quorum."""
+"""The administration client: topics, settings, offsets, groups, transactions, ACLs, users, cluster and quorum."""
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
@@ -10,6 +10,7 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.group_admin import GroupAdmin
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
+from ottla.client.retrying import retry_while_unavailable
 from ottla.client.security.acl_roles import acl_operation
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, salted_credential, scram_mechanism
@@ -174,17 +175,13 @@ class Admin(GroupAdmin):
 
     async def delete_records(self, topic: str, partition: int, before_offset: int = -1) -> int:
         """Delete the records before an offset (-1: all committed ones). Returns the new log start offset."""
-        await self._view.refresh([topic])
-        leader = self._view.leader(topic, partition)
-        if leader.node_id < 0:
-            raise NoBrokerError(f"{topic}-{partition} is unknown or has no leader at the moment")
         request = pb.DeleteRecordsRequest(
             partitions=[pb.RecordsToDelete(topic=topic, partition=partition, before_offset=before_offset)]
         )
         reply = await self._view.call(
             lambda stub, timeout: stub.DeleteRecords(request, timeout=timeout),
             timeout_s=TIMEOUT_S,
-            node_id=leader.node_id,
+            node_id=await self._leader(topic, partition),
         )
         _raise(reply.partitions[0])
         return reply.partitions[0].log_start_offset
@@ -231,6 +228,54 @@ class Admin(GroupAdmin):
         """Look up offsets by name, or by a timestamp in milliseconds."""
         await self._view.refresh(sorted({topic for topic, _ in queries}))
         return await find_offsets(self._view, queries)
+
+    async def transactions(self) -> list[pb.DescribedTransaction]:
+        """Return all transactional ids without their partitions, the oldest open transaction first."""
+        request = pb.ListTransactionsRequest()
+        replies = await self._ask_all(lambda stub, timeout: stub.ListTransactions(request, timeout=timeout))
+        by_id = {listed.transactional_id: listed for reply in replies for listed in reply.transactions}
+        return sorted(by_id.values(), key=lambda listed: (-listed.age_ms, listed.transactional_id))
+
+    async def describe_transaction(self, transactional_id: str) -> pb.DescribedTransaction:
+        """Return the state of a transactional id, with the partitions of its open transaction."""
+        request = pb.DescribeTransactionRequest(transactional_id=transactional_id)
+        return (await self._ask(lambda stub, timeout: stub.DescribeTransaction(request, timeout=timeout))).transaction
+
+    async def abort_transaction(self, transaction: pb.DescribedTransaction) -> None:
+        """Abort a listed or described transaction, and fence its producer. Refused if it is no longer ongoing."""
+        request = pb.AbortTransactionRequest(
+            transactional_id=transaction.transactional_id,
+            producer_id=transaction.producer_id,
+            producer_epoch=transaction.producer_epoch,
+            start_ms=transaction.start_ms,
+        )
+        await self._ask(lambda stub, timeout: stub.AbortTransaction(request, timeout=timeout))
+
+    async def hanging_transactions(self) -> list[pb.OpenTransaction]:
+        """Return the open transactions that no coordinator knows, in all partitions that have a leader."""
+        request = pb.FindHangingTransactionsRequest()
+        replies = await self._ask_all(lambda stub, timeout: stub.FindHangingTransactions(request, timeout=timeout))
+        hanging = (transaction for reply in replies for transaction in reply.transactions)
+        return sorted(hanging, key=lambda transaction: (transaction.topic, transaction.partition))
+
+    async def abort_hanging_transaction(self, topic: str, partition: int, start_offset: int) -> None:
+        """Abort the transaction that begins at an offset. Refused unless it hangs."""
+        request = pb.AbortHangingTransactionRequest(topic=topic, partition=partition, start_offset=start_offset)
+        leader = await self._leader(topic, partition)
+        await self._ask(lambda stub, timeout: stub.AbortHangingTransaction(request, timeout=timeout), node_id=leader)
+
+    async def group_positions(
+        self, node_id: int, group_id: str, offsets: Mapping[tuple[str, int], int]
+    ) -> list[pb.DescribedGroupPosition]:
+        """Ask a leader, or the group's coordinator, which records and open transactions follow a group's offsets."""
+        await self._find(node_id)
+        request = pb.DescribeGroupPositionsRequest(group_id=group_id)
+        for (topic, partition), offset in offsets.items():
+            request.positions.add(topic=topic, partition=partition, offset=offset)
+        reply = await self._ask(
+            lambda stub, timeout: stub.DescribeGroupPositions(request, timeout=timeout), node_id=node_id
+        )
+        return list(reply.positions)
 
     async def log_dir(self, node_id: int, topics: Sequence[str] = ()) -> pb.DescribeLogDirsResponse:
         """Describe the logs in a node's data directory, of the named topics or all."""
@@ -360,6 +405,24 @@ class Admin(GroupAdmin):
         if node_id not in self._view.addresses:
             await self._view.refresh([])
         self._view.channel_to(node_id)
+
+    async def _leader(self, topic: str, partition: int) -> int:
+        await self._view.refresh([topic])
+        if (node_id := self._view.leader(topic, partition).node_id) < 0:
+            raise NoBrokerError(f"{topic}-{partition} is unknown or has no leader at the moment")
+        return node_id
+
+    async def _ask_all(
+        self, attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]]
+    ) -> list[Reply]:
+        """Return the replies of all brokers that are not fenced."""
+
+        async def ask_once() -> list[Reply]:
+            brokers = (await self.describe_cluster()).brokers
+            return [await self._ask(attempt, node_id=broker.node_id) for broker in brokers if not broker.fenced]
+
+        await self._view.refresh([])
+        return await retry_while_unavailable(self._view, [], ask_once)
 
     async def _ask(
         self,

@@ -1,8 +1,9 @@
 """Explains in sentences why a group makes no progress, the most important reason first. Pure."""
 
+import shlex
 from collections.abc import Callable, Iterable, Sequence
 
-from ottla.client.group_facts import GroupFacts, PartitionFacts
+from ottla.client.group_facts import GroupFacts, PartitionFacts, TransactionFacts
 from ottla.client.records import TopicPartition
 
 REBALANCING = ("PreparingRebalance", "CompletingRebalance")
@@ -24,6 +25,7 @@ def findings(now: GroupFacts, earlier: GroupFacts | None) -> list[str]:
         lambda: _rebalancing(now),
         lambda: _assigning(now),
         lambda: _reconciling(now),
+        lambda: _open_transactions(now),
         lambda: _retrying(now),
         lambda: _gone_topics(now),
         lambda: _leaderless(now),
@@ -97,6 +99,45 @@ def _reconciling(now: GroupFacts) -> Iterable[str]:
     if behind and not any(extra for _, extra in holding):
         names = _listed([each.instance_id or each.member_id for each in behind])
         yield f"{names} {_has_or_have(behind)} not received epoch {now.assignment_epoch} yet."
+
+
+def _open_transactions(now: GroupFacts) -> Iterable[str]:
+    waiting: dict[object, tuple[TransactionFacts, list[PartitionFacts]]] = {}
+    for position in now.partitions:
+        if (transaction := position.waits_for) is not None:
+            key = transaction.transactional_id or transaction, transaction.topic == position.where.topic
+            waiting.setdefault(key, (transaction, []))[1].append(position)
+    oldest_first = sorted(waiting.values(), key=lambda pair: -pair[0].age_ms)
+    for transaction, positions in oldest_first[:NAMES_SHOWN]:
+        is_pending = transaction.topic != positions[0].where.topic
+        effect = "the group's next offsets are part of" if is_pending else "read_committed consumers wait for"
+        yield f"{_named(positions)}: {effect} {_transaction_text(transaction)}"
+    if others := [position for _, positions in oldest_first[NAMES_SHOWN:] for position in positions]:
+        yield f"{_named(others)} {_is_or_are(others)} held up by newer transactions."
+
+
+def _transaction_text(transaction: TransactionFacts) -> str:
+    name, age = transaction.transactional_id, _span(transaction.age_ms)
+    producer = f" of producer {transaction.producer_id}" if transaction.producer_id >= 0 else ""
+    if transaction.hanging:
+        return (
+            f"a hanging transaction{producer}, open for at least {age}. No coordinator will end it: "
+            f"`ottla transactions abort --topic {transaction.topic} --partition {transaction.partition} "
+            f"--start-offset {transaction.start_offset}` does."
+        )
+    if not name:
+        return (
+            f"a transaction{producer}, open for at least {age}. You may not describe its transactional id, or its "
+            "coordinator has not reported it."
+        )
+    if name.startswith("__publish/"):
+        return f"an all-or-nothing publish{producer}, open for {age}. It times out within seconds."
+    # The producer chooses the id, and the operator may paste the command into a shell.
+    name = shlex.quote(name.replace("`", "?"))
+    return (
+        f"transaction {name}{producer}, open for {age}. `ottla transactions describe {name}` shows its state and "
+        "its timeout."
+    )
 
 
 def _retrying(now: GroupFacts) -> Iterable[str]:
@@ -173,7 +214,10 @@ def _never_committed(now: GroupFacts) -> Iterable[str]:
     found = [
         each
         for each in now.partitions
-        if each.member is not None and each.committed < 0 and each.end > max(each.start, 0)
+        if each.member is not None
+        and each.committed < 0
+        and each.end > max(each.start, each.next_record, 0)
+        and each.waits_for is None
     ]
     if found:
         yield (
@@ -184,9 +228,9 @@ def _never_committed(now: GroupFacts) -> Iterable[str]:
 
 def progress_findings(now: GroupFacts, earlier: GroupFacts | None) -> Iterable[str]:
     """Yield those sentences of `findings` that say how fast the group commits, or that it does not."""
-    if now.state != "Stable" or not now.lag:
+    if now.state != "Stable" or not any(each.lag and each.waits_for is None for each in now.partitions):
         return
-    stuck = [each for each in now.partitions if each.member is not None and each.lag]
+    stuck = [each for each in now.partitions if each.member is not None and each.lag and each.waits_for is None]
     if earlier is not None and now.now_ms > earlier.now_ms:
         before = {each.where: each.committed for each in earlier.partitions}
         stuck = [each for each in stuck if before.get(each.where) == each.committed]

@@ -22,11 +22,25 @@ class MemberFacts(NamedTuple):
     target: tuple[TopicPartition, ...] | None = None
 
 
+class TransactionFacts(NamedTuple):
+    """An open transaction in one partition. The fields are those of `ottla.v1.OpenTransaction`."""
+
+    topic: str
+    partition: int
+    start_offset: int
+    producer_id: int
+    transactional_id: str
+    age_ms: int
+    hanging: bool
+
+
 class PartitionFacts(NamedTuple):
     """A partition that the group reads or has read.
 
     committed, committed_ms (milliseconds since the epoch), start, end: -1 if missing or unknown. end is the offset of
-    the next record. leader -1: none at the moment. exists: False if the topic was deleted.
+    the next record. leader -1: none at the moment. exists: False if the topic was deleted. next_record: the offset
+    after the markers and aborted records that follow `committed`, or -1. waits_for: the transaction that begins there,
+    or that has the group's next offset.
     """
 
     where: TopicPartition
@@ -39,13 +53,15 @@ class PartitionFacts(NamedTuple):
     member: MemberFacts | None = None
     leader_epoch: int = -1
     retries: RetrySummary = RetrySummary()
+    next_record: int = -1
+    waits_for: TransactionFacts | None = None
 
     @property
     def lag(self) -> int | None:
         """Return the records between the committed offset and the end, or None if one of them is unknown."""
         if self.committed < 0 or self.end < 0:
             return None
-        return max(self.end - self.committed, 0)
+        return 0 if self.next_record >= self.end else max(self.end - self.committed, 0)
 
 
 class GroupFacts(NamedTuple):
@@ -85,6 +101,7 @@ class GroupFacts(NamedTuple):
     def known_lag(self) -> int | None:
         """Return `lag`, or None instead of 0 if the group has no offsets or may be behind in some partition."""
         is_known = any(each.lag is not None for each in self.partitions) and all(
-            each.lag is not None or not each.exists or 0 <= each.start == each.end for each in self.partitions
+            each.lag is not None or not each.exists or 0 <= each.end <= max(each.start, each.next_record)
+            for each in self.partitions
         )
         return self.lag if self.lag or is_known else None

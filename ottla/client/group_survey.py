@@ -2,10 +2,12 @@
 
 from collections.abc import Collection, Mapping, Sequence
 
+import grpc.aio
+
 from ottla.client.admin import Admin
 from ottla.client.consumer_protocol import decode_assignment, read_partitions
 from ottla.client.errors import BrokerError
-from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
+from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts, TransactionFacts
 from ottla.client.offsets import OffsetSpec
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
@@ -14,6 +16,8 @@ from ottla.v1 import admin_pb2, groups_pb2
 
 KIP_848 = "consumer"
 """The type name of KIP-848 groups."""
+PENDING_MS = 5000
+"""A group that commits in transactions nearly always has pending offsets. Only older ones hold it up."""
 
 
 async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
@@ -23,14 +27,15 @@ async def survey(admin: Admin, group_id: str, now_ms: int) -> GroupFacts:
     committed = await admin.group_offsets(group_id)
     readers = {where: member for member in members for where in member.partitions}
     wanted = sorted({*committed, *readers})
+    coordinator = await admin.coordinator(group_id)
     return GroupFacts(
         group_id,
         described.state,
         described.type,
         described.protocol_name,
-        await admin.coordinator(group_id),
+        coordinator,
         members,
-        await partitions(admin, wanted, committed, readers),
+        await _with_transactions(admin, group_id, coordinator, await partitions(admin, wanted, committed, readers)),
         described.state_since_ms,
         now_ms,
         described.group_epoch if described.type == KIP_848 else -1,
@@ -69,6 +74,36 @@ async def partitions(
             )
         )
     return tuple(found)
+
+
+async def _with_transactions(
+    admin: Admin, group_id: str, coordinator: int, positions: Sequence[PartitionFacts]
+) -> tuple[PartitionFacts, ...]:
+    """Add what follows the committed offsets that are not at the end."""
+    by_name = {position.where: position for position in positions}
+    by_node: dict[int, dict[tuple[str, int], int]] = {}
+    for position in positions:
+        if max(position.committed, position.start) < position.end:
+            for node_id in (coordinator, position.leader):
+                by_node.setdefault(node_id, {})[position.where] = position.committed
+    for node_id, offsets in by_node.items():
+        try:
+            answers = await admin.group_positions(node_id, group_id, offsets)
+        except BrokerError as error:
+            cause = error.__cause__
+            if isinstance(cause, grpc.aio.AioRpcError) and cause.code() is grpc.StatusCode.UNIMPLEMENTED:
+                # A cluster with a node of release 0.1.0 has no transactions.
+                break
+            raise
+        for answer in answers:
+            position = by_name[TopicPartition(answer.topic, answer.partition)]
+            transaction = TransactionFacts(*(getattr(answer.waits_for, field) for field in TransactionFacts._fields))
+            if transaction.topic == answer.topic or transaction.age_ms >= PENDING_MS:
+                position = position._replace(waits_for=transaction)
+            by_name[position.where] = position._replace(
+                next_record=max(position.next_record, answer.next_record_offset)
+            )
+    return tuple(by_name.values())
 
 
 async def bounds(

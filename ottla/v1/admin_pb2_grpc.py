@@ -156,6 +156,36 @@ class AdminServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.FromString,
                 _registered_method=True)
+        self.ListTransactions = channel.unary_unary(
+                '/ottla.v1.AdminService/ListTransactions',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.ListTransactionsRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.ListTransactionsResponse.FromString,
+                _registered_method=True)
+        self.DescribeTransaction = channel.unary_unary(
+                '/ottla.v1.AdminService/DescribeTransaction',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeTransactionRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeTransactionResponse.FromString,
+                _registered_method=True)
+        self.AbortTransaction = channel.unary_unary(
+                '/ottla.v1.AdminService/AbortTransaction',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.AbortTransactionRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.AbortTransactionResponse.FromString,
+                _registered_method=True)
+        self.FindHangingTransactions = channel.unary_unary(
+                '/ottla.v1.AdminService/FindHangingTransactions',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsResponse.FromString,
+                _registered_method=True)
+        self.AbortHangingTransaction = channel.unary_unary(
+                '/ottla.v1.AdminService/AbortHangingTransaction',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionResponse.FromString,
+                _registered_method=True)
+        self.DescribeGroupPositions = channel.unary_unary(
+                '/ottla.v1.AdminService/DescribeGroupPositions',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.FromString,
+                _registered_method=True)
         self.DescribeAcls = channel.unary_unary(
                 '/ottla.v1.AdminService/DescribeAcls',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeAclsRequest.SerializeToString,
@@ -340,6 +370,47 @@ class AdminServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ListTransactions(self, request, context):
+        """Lists the transactional ids that the responding node coordinates: call each node.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeTransaction(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AbortTransaction(self, request, context):
+        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def FindHangingTransactions(self, request, context):
+        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AbortHangingTransaction(self, request, context):
+        """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def DescribeGroupPositions(self, request, context):
+        """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DescribeAcls(self, request, context):
         """These four fail with SECURITY_DISABLED on a node without an authorizer.
         """
@@ -500,6 +571,36 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.CheckSafeToStop,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.SerializeToString,
+            ),
+            'ListTransactions': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListTransactions,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.ListTransactionsRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.ListTransactionsResponse.SerializeToString,
+            ),
+            'DescribeTransaction': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeTransaction,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeTransactionRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.DescribeTransactionResponse.SerializeToString,
+            ),
+            'AbortTransaction': grpc.unary_unary_rpc_method_handler(
+                    servicer.AbortTransaction,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.AbortTransactionRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.AbortTransactionResponse.SerializeToString,
+            ),
+            'FindHangingTransactions': grpc.unary_unary_rpc_method_handler(
+                    servicer.FindHangingTransactions,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsResponse.SerializeToString,
+            ),
+            'AbortHangingTransaction': grpc.unary_unary_rpc_method_handler(
+                    servicer.AbortHangingTransaction,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionResponse.SerializeToString,
+            ),
+            'DescribeGroupPositions': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeGroupPositions,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.SerializeToString,
             ),
             'DescribeAcls': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeAcls,
@@ -1182,6 +1283,168 @@ class AdminService(object):
             '/ottla.v1.AdminService/CheckSafeToStop',
             ottla_dot_v1_dot_admin__pb2.CheckSafeToStopRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.CheckSafeToStopResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListTransactions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/ListTransactions',
+            ottla_dot_v1_dot_admin__pb2.ListTransactionsRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.ListTransactionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeTransaction(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/DescribeTransaction',
+            ottla_dot_v1_dot_admin__pb2.DescribeTransactionRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.DescribeTransactionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AbortTransaction(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/AbortTransaction',
+            ottla_dot_v1_dot_admin__pb2.AbortTransactionRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.AbortTransactionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def FindHangingTransactions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/FindHangingTransactions',
+            ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.FindHangingTransactionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AbortHangingTransaction(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/AbortHangingTransaction',
+            ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.AbortHangingTransactionResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeGroupPositions(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/DescribeGroupPositions',
+            ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.FromString,
             options,
             channel_credentials,
             insecure,

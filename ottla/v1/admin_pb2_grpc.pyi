@@ -62,6 +62,17 @@ class AdminServiceStub:
     UpdateMetadataLevel: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]
     CheckSafeToStop: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]
     """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+    ListTransactions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListTransactionsRequest, _admin_pb2.ListTransactionsResponse]
+    """Lists the transactional ids that the responding node coordinates: call each node."""
+    DescribeTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeTransactionRequest, _admin_pb2.DescribeTransactionResponse]
+    AbortTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AbortTransactionRequest, _admin_pb2.AbortTransactionResponse]
+    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+    FindHangingTransactions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.FindHangingTransactionsRequest, _admin_pb2.FindHangingTransactionsResponse]
+    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+    AbortHangingTransaction: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AbortHangingTransactionRequest, _admin_pb2.AbortHangingTransactionResponse]
+    """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
+    DescribeGroupPositions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]
+    """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]
@@ -105,6 +116,17 @@ class AdminServiceAsyncStub(AdminServiceStub):
     UpdateMetadataLevel: _aio.UnaryUnaryMultiCallable[_admin_pb2.UpdateMetadataLevelRequest, _admin_pb2.UpdateMetadataLevelResponse]  # type: ignore[assignment]
     CheckSafeToStop: _aio.UnaryUnaryMultiCallable[_admin_pb2.CheckSafeToStopRequest, _admin_pb2.CheckSafeToStopResponse]  # type: ignore[assignment]
     """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+    ListTransactions: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListTransactionsRequest, _admin_pb2.ListTransactionsResponse]  # type: ignore[assignment]
+    """Lists the transactional ids that the responding node coordinates: call each node."""
+    DescribeTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeTransactionRequest, _admin_pb2.DescribeTransactionResponse]  # type: ignore[assignment]
+    AbortTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.AbortTransactionRequest, _admin_pb2.AbortTransactionResponse]  # type: ignore[assignment]
+    """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+    FindHangingTransactions: _aio.UnaryUnaryMultiCallable[_admin_pb2.FindHangingTransactionsRequest, _admin_pb2.FindHangingTransactionsResponse]  # type: ignore[assignment]
+    """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+    AbortHangingTransaction: _aio.UnaryUnaryMultiCallable[_admin_pb2.AbortHangingTransactionRequest, _admin_pb2.AbortHangingTransactionResponse]  # type: ignore[assignment]
+    """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
+    DescribeGroupPositions: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]  # type: ignore[assignment]
+    """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]  # type: ignore[assignment]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]  # type: ignore[assignment]
@@ -289,6 +311,53 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.CheckSafeToStopResponse, _abc.Awaitable[_admin_pb2.CheckSafeToStopResponse]]:
         """Tells whether a node could stop now without making a partition or the metadata quorum unavailable for writes."""
+
+    @_abc_1.abstractmethod
+    def ListTransactions(
+        self,
+        request: _admin_pb2.ListTransactionsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ListTransactionsResponse, _abc.Awaitable[_admin_pb2.ListTransactionsResponse]]:
+        """Lists the transactional ids that the responding node coordinates: call each node."""
+
+    @_abc_1.abstractmethod
+    def DescribeTransaction(
+        self,
+        request: _admin_pb2.DescribeTransactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.DescribeTransactionResponse, _abc.Awaitable[_admin_pb2.DescribeTransactionResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def AbortTransaction(
+        self,
+        request: _admin_pb2.AbortTransactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AbortTransactionResponse, _abc.Awaitable[_admin_pb2.AbortTransactionResponse]]:
+        """Aborts an ongoing transaction in all its partitions, and fences its producer. The call may be repeated."""
+
+    @_abc_1.abstractmethod
+    def FindHangingTransactions(
+        self,
+        request: _admin_pb2.FindHangingTransactionsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.FindHangingTransactionsResponse, _abc.Awaitable[_admin_pb2.FindHangingTransactionsResponse]]:
+        """Finds open transactions that no coordinator knows, in the partitions that the responding node leads."""
+
+    @_abc_1.abstractmethod
+    def AbortHangingTransaction(
+        self,
+        request: _admin_pb2.AbortHangingTransactionRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AbortHangingTransactionResponse, _abc.Awaitable[_admin_pb2.AbortHangingTransactionResponse]]:
+        """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
+
+    @_abc_1.abstractmethod
+    def DescribeGroupPositions(
+        self,
+        request: _admin_pb2.DescribeGroupPositionsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.DescribeGroupPositionsResponse, _abc.Awaitable[_admin_pb2.DescribeGroupPositionsResponse]]:
+        """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
 
     @_abc_1.abstractmethod
     def DescribeAcls(

@@ -23,6 +23,8 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "0x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x10 0x20"}
+      - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "300x30"}
+      - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "0x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.001"}', values: "0+60x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="+Inf"}', values: "0+60x30"}
@@ -51,6 +53,8 @@ tests:
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
+      - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
+      - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}
@@ -80,6 +84,8 @@ tests:
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}
           - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
+          - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}
+          - {labels: '{alertname="OttlaTransactionHangs"}', value: 1}
           - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}

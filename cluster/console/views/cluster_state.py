@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from ottla.cluster.console.history.messages import NodeState, ReplicaState, TopicState
 from ottla.cluster.metrics.reports import CommittedPosition, GroupState
+from ottla.cluster.replication.next_record import NextRecord
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 
@@ -12,15 +13,14 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 class SurveyedCluster(NamedTuple):
     """The cluster at one moment.
 
-    nodes: those that have answered. groups: with their coordinators. written_ms: the timestamps of the records that
-    groups read next.
+    nodes: those that have answered. groups: with their coordinators. next_records: those that groups read next.
     """
 
     at_ms: int
     image: MetadataImage
     nodes: Mapping[int, NodeState]
     groups: Mapping[str, tuple[int, GroupState]] = {}
-    written_ms: Mapping[CommittedPosition, int] = {}
+    next_records: Mapping[CommittedPosition, NextRecord] = {}
 
     @property
     def missing_nodes(self) -> list[int]:

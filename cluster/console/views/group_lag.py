@@ -7,6 +7,7 @@ from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_responses import GroupPartitionLag, GroupSummary, LagTrend
 from ottla.cluster.metrics.cluster_facts import total_lag
 from ottla.cluster.metrics.reports import CommittedPosition, PositionState
+from ottla.cluster.replication.next_record import NextRecord
 
 STEADY_S = 7
 """Consumers commit every five seconds by default, so a lag varies by the records of this time without any trend."""
@@ -36,11 +37,14 @@ def position_lag(state: SurveyedCluster, position: PositionState) -> PositionLag
     leader = state.leader_replica(position.topic, position.partition)
     if leader is None:
         return PositionLag(GroupPartitionLag(*where, position.committed_ms, None, None, None, stuck=False))
-    lag = max(leader.high_watermark - position.offset, 0)
-    written_ms = state.written_ms.get(CommittedPosition(*where), -1) if lag else state.at_ms
+    record = state.next_records.get(CommittedPosition(*where)) or NextRecord(position.offset)
+    lag = leader.high_watermark - position.offset if record.offset < leader.high_watermark else 0
+    written_ms = record.timestamp_ms if lag else state.at_ms
     lag_s = None if written_ms < 0 else round(max(state.at_ms - written_ms, 0) / 1000, 1)
-    stuck = lag > 0 and position.offset == position.offset_before < leader.high_watermark_before
-    found = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck)
+    is_unmoved = lag > 0 and position.offset == position.offset_before and record.offset < leader.high_watermark_before
+    waits = is_unmoved and (record.is_open or position.is_pending)
+    stuck = is_unmoved and not waits
+    found = GroupPartitionLag(*where, position.committed_ms, leader.high_watermark, lag, lag_s, stuck, waits)
     if min(position.offset_before, leader.high_watermark_before) < 0:
         return PositionLag(found)
     produced = leader.high_watermark - leader.high_watermark_before
@@ -89,4 +93,5 @@ def group_summary(
         is_outage=group.is_outage,
         dead_letters=dead_letters,
         unknown_lags=unknown,
+        waits_for_transaction=any(each.waits_for_transaction for each in lags),
     )

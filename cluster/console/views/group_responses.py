@@ -19,6 +19,7 @@ class GroupSummary(Struct, frozen=True):
     for a retry. is_outage: the handlers fail for many keys. dead_letters: those that wait for a decision.
     unknown_lags: the number of partitions whose lag is unknown, because the leader has not answered, or because the
     group has not committed there. `lag` is then a lower bound, or None instead of 0.
+    waits_for_transaction: like `stuck`, but the reason is an open transaction.
     """
 
     group: str
@@ -37,6 +38,7 @@ class GroupSummary(Struct, frozen=True):
     is_outage: bool
     dead_letters: int | None
     unknown_lags: int = 0
+    waits_for_transaction: bool = False
 
 
 class GroupList(Struct, frozen=True):
@@ -58,6 +60,7 @@ class GroupPartitionLag(Struct, frozen=True):
     lag: int | None
     lag_s: float | None
     stuck: bool
+    waits_for_transaction: bool = False
 
 
 class GroupLagDetail(Struct, frozen=True):

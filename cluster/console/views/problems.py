@@ -172,6 +172,9 @@ def group_problems(group: GroupSummary) -> Iterator[Problem]:
             f"Start a consumer. `ottla groups describe {argument}` shows its offsets.",
             page,
         )
+    elif group.waits_for_transaction:
+        advice = f"`ottla groups describe {argument}` names it."
+        yield Problem("warning", f"Group {name} waits for an open transaction.", advice, page)
     elif group.members and (group.lag_s or 0) > LAG_MAX_S:
         yield Problem("warning", f"Group {name} is {(group.lag_s or 0) / 60:,.0f} minutes behind.", why, page)
     if group.dead_letters:

@@ -107,12 +107,12 @@ class StateSurvey:
         # A node that was paused may still report groups that have moved, so the newest answer comes last.
         answers = sorted(self._answers.items(), key=lambda each: each[1].at_s)
         groups = {group.group: (node_id, group) for node_id, each in answers for group in each.state.groups}
-        behind = []
+        behind = {}
         async for each in in_slices(position for _, group in groups.values() for position in group.positions):
             partition = state.image.partition(each.topic, each.partition)
             if partition is not None and partition.leader not in self._asking:
                 leader = state.replica_on(partition.leader, each.topic, each.partition)
                 if leader is not None and leader.high_watermark > each.offset:
-                    behind.append(CommittedPosition(each.topic, each.partition, each.offset))
+                    behind[CommittedPosition(each.topic, each.partition, each.offset)] = leader.high_watermark
         await self._timestamps.look_up(state.image, behind)
-        return state._replace(groups=dict(sorted(groups.items())), written_ms=self._timestamps.written_ms)
+        return state._replace(groups=dict(sorted(groups.items())), next_records=self._timestamps.records)

@@ -2,9 +2,9 @@
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
-from ottla.cluster.listeners.grpc.access import GrpcAccess
 from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
+from ottla.cluster.listeners.grpc.transaction_admin import GrpcTransactionAdmin, TransactionServices
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -23,7 +23,7 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
 
-class GrpcAdmin(GrpcAccess):
+class GrpcAdmin(GrpcTransactionAdmin):
     """Serves AdminService on one listener."""
 
     def __init__(
@@ -37,8 +37,10 @@ class GrpcAdmin(GrpcAccess):
         log_dir: LogDirService,
         acls: AclService,
         users: ScramUserService,
+        transactions: TransactionServices,
     ) -> None:
         super().__init__(listener, admin, quotas, acls, users)
+        self._transactions = transactions
         self._log_dir = log_dir
         self._node_id = node_id
         self._quorum = quorum

@@ -50,6 +50,9 @@ _ALTER_CONFIGS = Requirement(
     dict.fromkeys((TOPIC, GROUP, CLUSTER), Operation.ALTER_CONFIGS),
     f"{_BY_RESOURCE} For an internal topic, it needs both.",
 )
+_DESCRIBE_TRANSACTION = Requirement(
+    {TRANSACTIONAL_ID: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The response leaves out denied topics."
+)
 _DESCRIBE_CLUSTER = Requirement({CLUSTER: Operation.DESCRIBE})
 _ALTER_CLUSTER = Requirement({CLUSTER: Operation.ALTER})
 _METRICS = _DESCRIBE_CLUSTER._replace(note="The metrics reveal the names of all topics and groups.")
@@ -136,10 +139,16 @@ REQUIRED: Mapping[str, Requirement] = {
     "EndTxn": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
     "EndTransaction": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
     "WriteTxnMarkers": _ALTER_CLUSTER,
-    "DescribeTransactions": Requirement(
-        {TRANSACTIONAL_ID: Operation.DESCRIBE, TOPIC: Operation.DESCRIBE}, "The response leaves out denied topics."
-    ),
+    "DescribeTransactions": _DESCRIBE_TRANSACTION,
+    "DescribeTransaction": _DESCRIBE_TRANSACTION,
     "ListTransactions": Requirement({TRANSACTIONAL_ID: Operation.DESCRIBE}, "The list leaves out denied ids."),
+    "AbortTransaction": Requirement({TRANSACTIONAL_ID: Operation.WRITE}),
+    "FindHangingTransactions": _DESCRIBE_CLUSTER,
+    "AbortHangingTransaction": _ALTER_CLUSTER,
+    "DescribeGroupPositions": _READ_OFFSETS._replace(
+        note="To see a transactional id, the client needs DESCRIBE on it. For the producer id, READ on the topic is "
+        "enough, too."
+    ),
     "DescribeAcls": _DESCRIBE_CLUSTER,
     "ExplainAccess": _DESCRIBE_CLUSTER,
     "CreateAcls": _ALTER_CLUSTER,

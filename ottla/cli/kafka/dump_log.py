@@ -17,6 +17,7 @@ from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers, validate_batch
 from ottla.records.compression import codec, decompress
 from ottla.records.record import Record, decode_records
+from ottla.records.transactions import Marker, marker_at
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 
@@ -100,12 +101,12 @@ class Dump:
                 if record.offset != last + 1:
                     self._gaps.setdefault(path, []).append((last, record.offset))
                 last = record.offset
-                write_data(f"|{self._record(header, record)}\n")
+                write_data(f"|{self._record(header, record, marker_at(whole, 0, header))}\n")
         except OttlaError as error:
             print(f"| the records cannot be read: {error}")
         return last
 
-    def _record(self, header: BatchHeader, record: Record) -> str:
+    def _record(self, header: BatchHeader, record: Record, marker: Marker | None) -> str:
         details = ""
         if not self._asked.skip_record_metadata:
             sequence = -1
@@ -116,7 +117,10 @@ class Dump:
                 f"valueSize: {_size(record.value)} sequence: {sequence} "
                 f"headerKeys: [{','.join(key for key, _ in record.headers)}]"
             )
-        if not self._with_data:
+            if marker is not None:
+                outcome = "COMMIT" if marker.commit else "ABORT"
+                details += f" endTxnMarker: {outcome} coordinatorEpoch: {marker.coordinator_epoch}"
+        if not self._with_data or marker is not None:
             return details
         key, value = _text(record.key), _text(record.value)
         if self._asked.offsets_decoder and record.key is not None:

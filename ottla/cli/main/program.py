@@ -31,6 +31,7 @@ from ottla.cli import (
     server,
     stray_logs,
     topics,
+    transactions,
     trim,
     unregister,
 )
@@ -107,6 +108,7 @@ app.add_typer(local.app, name="local")
 app.add_typer(topics.app, name="topics")
 groups.app.command()(reset_offsets.reset_offsets)
 app.add_typer(groups.app, name="groups")
+app.add_typer(transactions.app, name="transactions")
 app.add_typer(dead_letters.app, name="dead-letters")
 app.add_typer(retries.app, name="retries")
 app.command()(records.produce)

@@ -2,6 +2,7 @@
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
+from ottla.client.offsets import ISOLATION_LEVELS, IsolationLevel
 from ottla.client.records import TopicPartition
 from ottla.client.retrying import retry_while_unavailable
 from ottla.records.record import Record
@@ -14,7 +15,7 @@ async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_
 
     Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
-    while batches := await fetch_batches(view, where, offset, max_bytes):
+    while batches := (await fetch_batches(view, where, offset, max_bytes, "read_committed")).batches:
         if records := [record for record in decode_batches(batches) if record.offset >= offset]:
             return records
         # Markers and aborted records are not the end of the log.
@@ -22,21 +23,29 @@ async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_
     return []
 
 
-async def fetch_batches(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> bytes:
-    """Like `fetch_once`, but return whole batches without decoding them."""
-    return await retry_while_unavailable(view, [where.topic], lambda: _fetch(view, where, offset, max_bytes))
+async def fetch_batches(
+    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
+) -> pb.PartitionFetched:
+    """Like `fetch_once`, but return the leader's answer without decoding its batches."""
+    return await retry_while_unavailable(
+        view, [where.topic], lambda: _fetch(view, where, offset, max_bytes, isolation_level)
+    )
 
 
-async def _fetch(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> bytes:
+async def _fetch(
+    view: ClusterView, where: TopicPartition, offset: int, max_bytes: int, isolation_level: IsolationLevel
+) -> pb.PartitionFetched:
     leader = view.leader(*where)
     if leader.node_id < 0:
         raise view.errors.get(where.topic) or NoBrokerError(
             f"{where.topic}-{where.partition} has no leader at the moment"
         )
     wanted = pb.FetchPartition(topic=where.topic, partition=where.partition, offset=offset, max_bytes=max_bytes)
-    request = pb.FetchRequest(partitions=[wanted], max_bytes=max_bytes)
+    request = pb.FetchRequest(
+        partitions=[wanted], max_bytes=max_bytes, isolation_level=ISOLATION_LEVELS[isolation_level]
+    )
     reply = await view.ask_log(lambda stub, timeout: stub.Fetch(request, timeout=timeout), node_id=leader.node_id)
     found = reply.partitions[0]
     if found.HasField("error"):
         raise BrokerError(found.error)
-    return found.batches
+    return found

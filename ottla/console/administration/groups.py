@@ -33,7 +33,8 @@ class GroupMemberView(Struct, frozen=True):
 class GroupPosition(Struct, frozen=True):
     """A partition that the group reads or has read. An offset is None if it is missing or unknown.
 
-    retries: records that wait for a retry. exists: False if the topic was deleted.
+    retries: records that wait for a retry. exists: False if the topic was deleted. next_record_offset: after the
+    markers and aborted records that follow the committed offset.
     """
 
     topic: str
@@ -44,6 +45,8 @@ class GroupPosition(Struct, frozen=True):
     member_id: str | None
     retries: int
     exists: bool
+    lag: int | None
+    next_record_offset: int | None
 
 
 class GroupDiagnosis(Struct, frozen=True):
@@ -138,6 +141,8 @@ def _positions(group: GroupFacts) -> list[GroupPosition]:
             each.member.member_id if each.member else None,
             each.retries.waiting,
             each.exists,
+            each.lag,
+            _known(each.next_record),
         )
         for each in group.partitions
     ]

@@ -11,11 +11,12 @@ from ottla.client.fetching.single_fetch import fetch_batches
 from ottla.client.offsets import OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.console.messages.labeled_records import labeled_records
 from ottla.console.messages.record_matcher import RecordMatcher
 from ottla.errors import ErrorCode
-from ottla.records.stream import UnreadableBatchError, decode_batches, end_offset
+from ottla.records.stream import UnreadableBatchError
+from ottla.v1.log_pb2 import PartitionFetched
 
-UNPACKED_BYTES_MAX = 32 << 20
 FETCH_BYTES_MIN, FETCH_BYTES_MAX = 32 << 10, 1 << 20
 WINDOW_RECORDS = 20_000
 """Backwards, a partition is read in windows that grow to about this many records."""
@@ -78,7 +79,7 @@ class PartitionScan(ABC):
         """Return records from an offset on. After the last one, `_fetched_end` says where to continue."""
         view = self._context.view
         try:
-            batches = await fetch_batches(view, self.where, offset, self._fetch_bytes)
+            fetched = await fetch_batches(view, self.where, offset, self._fetch_bytes, "read_uncommitted")
         except BrokerError as error:
             if error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
                 raise
@@ -89,17 +90,17 @@ class PartitionScan(ABC):
             self._start = self._fetched_end = earliest
             return iter(())
         self._fetch_bytes = min(self._fetch_bytes * 2, FETCH_BYTES_MAX)
-        self._fetched_end = end_offset(batches) if batches else self._end
-        return self._decode(batches, offset)
+        self._fetched_end = fetched.next_offset if fetched.batches else self._end
+        return self._decode(fetched, offset)
 
-    def _decode(self, batches: bytes, offset: int) -> Iterator[ConsumerRecord]:
-        topic, partition = self.where
+    def _decode(self, fetched: PartitionFetched, offset: int) -> Iterator[ConsumerRecord]:
+        partition = self.where.partition
         try:
-            for record in decode_batches(batches, max_bytes=UNPACKED_BYTES_MAX):
+            for record in labeled_records(fetched):
                 if record.offset >= self._end:
                     return
                 if record.offset >= offset:
-                    yield ConsumerRecord(topic, partition, *record)
+                    yield record
         except UnreadableBatchError as error:
             self._fetched_end = error.next_offset
             count = max(min(error.next_offset, self._end) - max(error.first_offset, offset), 0)

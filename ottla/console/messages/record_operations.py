@@ -11,13 +11,13 @@ from ottla.client.producer import Producer
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.cluster.console.routes import route
 from ottla.cluster.security.caller import Caller
-from ottla.console.messages.partition_scan import UNPACKED_BYTES_MAX
+from ottla.console.messages.labeled_records import labeled_records
 from ottla.console.messages.record_viewer import DETAILS, RecordView, RecordViewer
 from ottla.console.messages.requests import MessageAddress, MessageSelection, MessageViewRequest, NewMessage
 from ottla.console.messages.topic_scan import count_partitions, select_partitions
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
+from ottla.records.batch import iter_headers
 from ottla.records.record import Header
-from ottla.records.stream import decode_batches
 
 CONNECT_S = 5.0
 DELIVERY_S = 15.0
@@ -68,12 +68,16 @@ class MessageOperations:
             if not start <= address.offset < end:
                 kept = f"it has offsets {start} to {end - 1}" if start < end else "it is empty"
                 raise ResourceNotFoundError(f"{missing}: {kept}")
-            batches = await fetch_batches(view, where, address.offset, 1)
+            fetched = await fetch_batches(view, where, address.offset, 1, "read_uncommitted")
         finally:
             await view.close_channels()
-        for record in decode_batches(batches, max_bytes=UNPACKED_BYTES_MAX):
+        for record in labeled_records(fetched):
             if record.offset == address.offset:
-                return ConsumerRecord(where.topic, where.partition, *record)
+                return record
+        if any(
+            header.is_marker and header.base_offset == address.offset for _, header in iter_headers(fetched.batches)
+        ):
+            raise ResourceNotFoundError(f"{missing}: this offset is the marker that ends a transaction")
         raise ResourceNotFoundError(f"{missing}: compaction has removed it; search for its key")
 
 

@@ -7,6 +7,7 @@ import msgspec
 
 from ottla.client.records import ConsumerRecord
 from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.console.messages.labeled_records import LABELS, TransactionLabel
 from ottla.console.messages.masking import TopicMasks
 from ottla.console.messages.payloads import (
     ChosenFormat,
@@ -57,7 +58,10 @@ class HeaderView(msgspec.Struct, frozen=True):
 
 
 class RecordView(msgspec.Struct, frozen=True):
-    """A record. headers: the first ones of `header_count`. is_masked: a masking rule applies to it."""
+    """A record. headers: the first ones of `header_count`. is_masked: a masking rule applies to it.
+
+    transaction: why read_committed consumers do not get it. "pending" is in or behind an open transaction.
+    """
 
     partition: int
     offset: int
@@ -67,6 +71,7 @@ class RecordView(msgspec.Struct, frozen=True):
     headers: list[HeaderView]
     header_count: int
     is_masked: bool
+    transaction: TransactionLabel | None = None
 
 
 class RecordViewer:
@@ -90,6 +95,7 @@ class RecordViewer:
             [_header_view(each, limits.header) for each in self.visible_headers(record)[: limits.headers]],
             len(record.headers),
             self.is_masked(record),
+            LABELS.get(type(record)),
         )
 
     def mask_failure_text(self, topic: str, text: str, headers: Sequence[Header] = ()) -> str:

@@ -5,12 +5,14 @@ from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
 from contextlib import asynccontextmanager, contextmanager
 
+from ottla.client.admin import Admin
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
 from ottla.cluster.console.routes import Download, route
 from ottla.cluster.console.worker_protocol import WorkerSettings
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.security.caller import Caller
+from ottla.console.messages.labeled_records import LABELS
 from ottla.console.messages.record_files import CsvFile, JsonLinesFile
 from ottla.console.messages.record_matcher import RecordMatcher
 from ottla.console.messages.record_viewer import PREVIEW, RecordView, RecordViewer
@@ -93,7 +95,8 @@ class MessageSearchOperations:
             consumer = Consumer(self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S)
             tail = TopicTail(consumer, request, self._viewer)
             async with consumer:
-                await tail.start_tail()
+                async with Admin(self._bootstrap) as admin:
+                    await tail.start_tail(admin)
                 while True:
                     yield await tail.next_event()
 
@@ -117,6 +120,9 @@ class MessageSearchOperations:
             left, chunk = request.limit, bytearray(file.first_line)
             while True:
                 for record in await scan.take_matches(left):
+                    if type(record) in LABELS:
+                        # A file has no labels, so it has only committed records.
+                        continue
                     await self._viewer.load_schemas(record)
                     chunk += file.encode_line(record)
                     left -= 1

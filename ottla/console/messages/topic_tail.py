@@ -4,6 +4,7 @@ import asyncio
 import heapq
 import itertools
 
+from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import UnreadableRecordsError
 from ottla.client.offsets import OffsetSpec
@@ -40,16 +41,17 @@ class TopicTail:
         self._kept_bytes = 0
         self._skipped = 0
 
-    async def start_tail(self) -> None:
+    async def start_tail(self, admin: Admin) -> None:
         """Begin at the request's positions, or else at the end. Raises OttlaError."""
         topic = self._selection.topic
         count = len(await self._consumer.partitions_of(topic))
         partitions = [TopicPartition(topic, each) for each in select_partitions(self._selection, count)]
-        ends = await self._consumer.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
+        # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
+        ends = await admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
         given = decode_positions(self._selection.positions)
         self._consumer.assign(partitions)
-        for each, end in ends.items():
-            self._consumer.seek(each, min(given.get(each.partition, end.offset), end.offset))
+        for (_, index), end in ends.items():
+            self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
 
     async def next_event(self) -> MessageTailEvent:
         """Collect records for EVENT_S. Raises OttlaError."""

@@ -24,19 +24,27 @@ from ottla.cluster.console.views.problems import (
     node_problems,
 )
 from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
+from ottla.cluster.replication.next_record import NextRecord
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 
 NOW_MS = 100_000
 
 
-def summary(ends: tuple[int, int], offsets: tuple[int, int], leader: int = 1) -> GroupSummary:
+def summary(
+    ends: tuple[int, int],
+    offsets: tuple[int, int],
+    leader: int = 1,
+    *,
+    record: NextRecord | None = None,
+    is_pending: bool = False,
+) -> GroupSummary:
     """`ends` and `offsets` each hold the value of 30 seconds ago and the current value."""
     topic = TopicImage("t", uuid4(), {0: PartitionRegistration(replicas=(1, 2), isr=(1, 2), leader=leader)})
-    position = PositionState("t", 0, offsets[1], 0, offsets[0])
+    position = PositionState("t", 0, offsets[1], 0, offsets[0], is_pending)
     node = NodeState(NodeVitals(), 5, 70, {"t": TopicState({0: ReplicaState(0, 0, ends[1], ends[1], ends[0])})})
     groups = {"g": (1, GroupState("g", "Stable", 1, [position]))}
-    written_ms = {CommittedPosition("t", 0, offsets[1]): NOW_MS - 45_000}
-    state = SurveyedCluster(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, written_ms)
+    records = {CommittedPosition("t", 0, offsets[1]): record or NextRecord(offsets[1], NOW_MS - 45_000)}
+    state = SurveyedCluster(NOW_MS, MetadataImage(topics_by_name={"t": topic}), {1: node}, groups, records)
     return group_summary(state, "g", [position_lag(state, position)], 0, {})
 
 
@@ -115,3 +123,15 @@ def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
 )
 def test_problems_of_a_node(status: NodeVitals, expected: list[tuple[str, str]]) -> None:
     assert texts(node_problems(1, status, NOW_MS)) == expected
+
+
+def test_a_group_before_a_last_marker_has_no_lag_and_is_not_stuck_when_a_record_arrives() -> None:
+    idle, woken = (summary((11, end), (10, 10), record=NextRecord(11)) for end in (11, 12))
+    assert (idle.lag, idle.lag_s, idle.stuck, woken.lag, woken.stuck) == (0, 0, False, 2, False)
+
+
+@pytest.mark.parametrize("is_pending", [False, True], ids=["next record", "next offset"])
+def test_a_group_that_waits_for_a_transaction_is_not_stuck(is_pending: bool) -> None:
+    group = summary((50, 50), (10, 10), record=NextRecord(11, 0, not is_pending), is_pending=is_pending)
+    assert (group.stuck, group.waits_for_transaction) == (False, True)
+    assert [problem.text for problem in group_problems(group)] == ["Group g waits for an open transaction."]

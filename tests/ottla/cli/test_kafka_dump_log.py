@@ -15,6 +15,7 @@ from ottla.kraft.metadata.records import Topic, encode
 from ottla.kraft.raft.messages import EntryKind
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
+from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.wire.consumer_protocol import VERSION, ConsumerProtocolSubscription, write
 from tests.storage.batches import NOW_MS
@@ -142,3 +143,12 @@ def test_group_records_are_shown_decoded() -> None:
     assert found is not None
     assert '"subscription":{"topics":["t"],"userData":null,"ownedPartitions":[]' in found[1]
     assert '"assignment":"/w=="' in found[1]
+
+
+@pytest.mark.parametrize("option", ["--print-data-log", "--offsets-decoder"])
+@pytest.mark.parametrize("outcome", ["COMMIT", "ABORT"])
+def test_a_marker_shows_its_outcome_instead_of_key_and_value(tmp_path: Path, outcome: str, option: str) -> None:
+    path = tmp_path / f"{0:020}.log"
+    path.write_bytes(Marker(ProducerIdAndEpoch(7, 1), outcome == "COMMIT", 4).batch(NOW_MS))
+    dumped = CliRunner().invoke(app, ["kafka-dump-log", "--files", str(path), option]).stdout
+    assert dumped.endswith(f"sequence: -1 headerKeys: [] endTxnMarker: {outcome} coordinatorEpoch: 4\n")

@@ -18,9 +18,9 @@ from tests.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("nightly")
 
 DOCS = Path(__file__).parents[3] / "docs"
-# tests/integration/hosts runs these pages.
-FOR_HOSTS = {DOCS / "operations" / "hosts.md", DOCS / "operations" / "backup.md"}
-PAGES = [DOCS / "OPERATIONS.md", *sorted(set((DOCS / "operations").glob("*.md")) - FOR_HOSTS)]
+# tests/integration/hosts and test_transactions.py run these pages.
+RUN_ELSEWHERE = {DOCS / "operations" / name for name in ("hosts.md", "backup.md", "transactions.md")}
+PAGES = [DOCS / "OPERATIONS.md", *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE)]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
@@ -35,11 +35,11 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
         made.down()
 
 
-def documented() -> list[str]:
+def documented(text: str = TEXT) -> list[str]:
     """Return all `ottla` commands in the code blocks and in the prose, where a command may be incomplete."""
-    lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(TEXT)).splitlines()]
+    lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(text)).splitlines()]
     commands = [part.strip() for line in lines for part in line.split(" && ")]
-    commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", TEXT))
+    commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", text))
     return [" ".join(each.split()[1:]) for each in commands if each.startswith("ottla ")]
 
 
@@ -106,6 +106,8 @@ def _a_cluster_on_this_machine(run: Operator, cluster: LocalCluster, tmp_path: P
     assert run("cluster check").startswith("healthy")
     assert run("topics describe --under-replicated") == ""
     assert "SERVING" in run("health")
+    run("transactions list --open")
+    assert "no hanging" in run("transactions find-hanging")
     assert "leader" in run("quorum describe")
 
 

@@ -28,6 +28,7 @@ class Recommended(NamedTuple):
 
 UNREGISTER = "tests/ottla/cli/test_unregister.py"
 OPERATIONS = "tests/ottla/cli/test_operations.py::test_every_command_does_what_the_page_says"
+TRANSACTIONS = "tests/ottla/cli/test_transactions.py::test_every_command_does_what_the_page_says"
 REFUSALS = f"{UNREGISTER}::test_each_refusal_names_the_next_command"
 
 STATES = "tests/ottla/cli/test_recommended_states.py"
@@ -52,6 +53,13 @@ COMMANDS = {
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
     "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 3", OPERATIONS),
     "ottla acls list": Recommended("ottla acls list"),
+    # Transactions.
+    "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),
+    "ottla transactions describe {}": Recommended("ottla transactions describe payments-1", TRANSACTIONS),
+    "ottla transactions find-hanging": Recommended("ottla transactions find-hanging", TRANSACTIONS),
+    "ottla transactions abort --topic {} --partition {} --start-offset {}": Recommended(
+        "ottla transactions abort --topic orders --partition 0 --start-offset 42", TRANSACTIONS
+    ),
     # Topics.
     "ottla topics create {}": Recommended("ottla topics create orders", MISSING_TOPIC),
     "ottla topics create %s": Recommended("ottla topics create orders", MISSING_TOPIC),

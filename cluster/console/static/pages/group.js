@@ -19,6 +19,7 @@ const HEADLINES = {
   Stuck: "This group is stuck.",
   "Handlers fail": "The handlers of this group fail.",
   "No members": "Nobody reads for this group.",
+  "Open transaction": "This group waits for an open transaction.",
   "Lag unknown": "The lag of this group is unknown.",
   Behind: "This group is more than a minute behind.",
   "Falling behind": "This group is falling behind.",
@@ -26,8 +27,8 @@ const HEADLINES = {
 const keyOf = (row) => `${row.topic}-${row.partition}`;
 const nameOf = (member) => member.instance_id || member.member_id;
 
-function nextRecord({ topic, partition, committed_offset, log_start_offset }) {
-  return recordUrl(topic, partition, Math.max(committed_offset, log_start_offset ?? 0));
+function nextRecord({ topic, partition, committed_offset, log_start_offset, next_record_offset }) {
+  return recordUrl(topic, partition, Math.max(committed_offset, log_start_offset ?? 0, next_record_offset ?? 0));
 }
 
 /** Returns ascending numbers as "0–3, 7". */
@@ -40,11 +41,7 @@ function ranges(numbers) {
 function partitionRows({ positions, members }, lags = []) {
   const byKey = new Map(lags.map((each) => [keyOf(each), each]));
   const byId = new Map(members.map((each) => [each.member_id, each]));
-  return positions.map((each) => {
-    const isKnown = each.committed_offset !== null && each.high_watermark !== null;
-    const lag = isKnown ? Math.max(each.high_watermark - each.committed_offset, 0) : null;
-    return { ...byKey.get(keyOf(each)), ...each, lag, member: byId.get(each.member_id) };
-  });
+  return positions.map((each) => ({ ...byKey.get(keyOf(each)), ...each, member: byId.get(each.member_id) }));
 }
 
 const figure = { numeric: true, optional: true, format: number, width: "120px" };

@@ -10,7 +10,7 @@ import { useRights } from "../ui/session.js";
 import { Table } from "../ui/table.js";
 import { DownloadDialog, ProduceDialog } from "./messages_dialogs.js";
 import { MessageList, ROWS_MAX } from "./messages_list.js";
-import { RecordPanel } from "./messages_record.js";
+import { RecordPanel, TransactionBadge } from "./messages_record.js";
 import { CONDITIONS, SearchForm } from "./messages_search.js";
 
 await loadStyles(import.meta.url);
@@ -91,7 +91,7 @@ function RecordTable({ topic, list, state, query, empty }) {
     { key: "partition", label: "Partition", width: "76px", numeric: true, optional: true },
     { key: "offset", label: "Offset", width: "112px", numeric: true, cell: (row) => html`<a href=${linkTo(row)}>${row.offset}</a>` },
     { key: "key", label: "Key", width: "150px", cell: (row) => html`<${PayloadPreview} payload=${row.key} />` },
-    { key: "value", label: "Value", cell: (row) => html`<${PayloadPreview} payload=${row.value} />` },
+    { key: "value", label: "Value", cell: (row) => html`<${TransactionBadge} record=${row} /><${PayloadPreview} payload=${row.value} />` },
   ];
   function openRow(event) {
     if (!event.target.closest("a") && getSelection().isCollapsed) event.target.closest("tbody tr")?.querySelector("a")?.click();

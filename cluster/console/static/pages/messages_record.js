@@ -1,6 +1,6 @@
 // One record beside the list. `?partition=P&offset=O` opens it.
 import { request, useRequest } from "../ui/api.js";
-import { CopyButton, Loaded } from "../ui/components.js";
+import { Badge, CopyButton, Loaded } from "../ui/components.js";
 import { DialogButton, FormDialog, toast } from "../ui/dialog.js";
 import { dateTime } from "../ui/format.js";
 import { path, recordUrl, useQuery, withQuery } from "../ui/location.js";
@@ -8,6 +8,17 @@ import { html, PREFIX, useEffect, useRef } from "../ui/preact.js";
 import { RecordDetails } from "../ui/record.js";
 import { isEditable, ProduceDialog } from "./messages_dialogs.js";
 import { FORMATS } from "./messages_search.js";
+
+const LABELS = {
+  aborted: ["Aborted", "critical", "Its transaction was aborted. Consumers with read_committed skip it."],
+  pending: ["Pending", "warning", "It is in or behind an open transaction. Consumers with read_committed wait."],
+};
+
+export function TransactionBadge({ record, explains }) {
+  if (!record.transaction) return null;
+  const [label, tone, meaning] = LABELS[record.transaction];
+  return html`<${Badge} tone=${tone} title=${meaning}>${label}<//> ${explains && meaning}`;
+}
 
 function SendAgain({ topic, record, address, onSent }) {
   async function resend() {
@@ -51,6 +62,7 @@ export function RecordPanel({ topic, mayProduce, onSent }) {
             <${CopyButton} label="Copy link" text=${link} />
             ${mayProduce && html`<${SendAgain} topic=${topic} record=${record} address=${address} onSent=${onSent} />`}
           </div>
+          ${record.transaction && html`<p><${TransactionBadge} record=${record} explains /></p>`}
           <${RecordDetails} record=${record} valueActions=${!record.is_masked && formats} />`}
       <//>
     </div>

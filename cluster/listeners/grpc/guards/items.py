@@ -231,6 +231,18 @@ async def _visible_assignment(access: RequestAccess, encoded: bytes) -> bytes:
     return write(assignment, VERSION)
 
 
+async def _one_transactional_id(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    access.require(TRANSACTIONAL_ID, request.transactional_id)
+    return await handler(request)
+
+
+async def _group_positions(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+    access.require(GROUP, request.group_id)
+    if error := await access.first_denial(TOPIC, (position.topic for position in request.positions)):
+        raise error
+    return await handler(request)
+
+
 GUARDS: Mapping[str, GrpcGuard] = {
     "InitProducerId": _init_producer_id,
     "EndTransaction": _end_transaction,
@@ -257,4 +269,9 @@ GUARDS: Mapping[str, GrpcGuard] = {
     "ListGroups": _list_groups,
     "DescribeGroups": _describe_groups,
     "DeleteGroups": _each_group("groups"),
+    "DescribeGroupPositions": _group_positions,
+    "DescribeTransaction": _one_transactional_id,
+    "AbortTransaction": _one_transactional_id,
+    # The service leaves out denied ids.
+    "ListTransactions": lambda _access, request, handler: handler(request),
 }

@@ -50,6 +50,7 @@ NOT_IN_REQUEST = {
     "Produce": TRANSACTIONAL_ID,
     "StreamProduce": TRANSACTIONAL_ID,
     "DescribeTransactions": TOPIC,
+    "DescribeTransaction": TOPIC,
     "ConsumerGroupDescribe": TOPIC,
     "Acknowledge": TOPIC,
 }
@@ -104,6 +105,8 @@ def kafka_message(
 
 def fill(message: Any, names: Mapping[ResourceKind, str], kind: ResourceKind) -> Any:
     """Give a gRPC request one item in each list."""
+    if isinstance(message, admin_pb2.DescribeTransactionRequest | admin_pb2.AbortTransactionRequest):
+        message.transactional_id = names[TRANSACTIONAL_ID]
     if isinstance(message, admin_pb2.ConfigResource):
         message.name = text_for("resource_name", names, kind) or ""
         message.type = admin_pb2.ResourceType.Value(f"RESOURCE_TYPE_{'BROKER' if kind is CLUSTER else kind.name}")

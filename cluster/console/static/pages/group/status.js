@@ -8,6 +8,7 @@ const STATUSES = [
   ["Stuck", "critical", (group) => group.stuck && group.members > 0],
   ["Handlers fail", "critical", (group) => group.is_outage && group.members > 0],
   ["No members", "warning", (group) => !group.members && (group.lag > 0 || group.retries > 0)],
+  ["Open transaction", "warning", (group) => group.waits_for_transaction],
   ["Falling behind", "warning", (group) => group.trend === "rising" && group.lag > 0],
   ["Rebalancing", "accent", (group) => group.members > 0 && group.state !== "Stable"],
   ["Catching up", "accent", (group) => group.trend === "falling" && group.lag > 0],

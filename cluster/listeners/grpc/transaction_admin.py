@@ -1,0 +1,113 @@
+"""AdminService: transactions."""
+
+from typing import NamedTuple
+
+from ottla.clock import Clock
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.listeners.grpc.access import GrpcAccess
+from ottla.cluster.listeners.grpc.configs import Context
+from ottla.cluster.listeners.grpc.errors import or_abort
+from ottla.cluster.services.open_transactions import OpenTransaction, OpenTransactionService
+from ottla.cluster.services.transaction_admin import TransactionAdminService
+from ottla.cluster.transactions.records import TransactionMetadata
+from ottla.cluster.transactions.requests import AbortTransaction
+from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.v1 import admin_pb2 as pb
+
+
+class TransactionServices(NamedTuple):
+    """What the methods for transactions need."""
+
+    ids: TransactionAdminService
+    partitions: OpenTransactionService
+    clock: Clock
+
+
+class GrpcTransactionAdmin(GrpcAccess):
+    """The methods of `GrpcAdmin` for transactions."""
+
+    _transactions: TransactionServices
+
+    async def ListTransactions(
+        self, _request: pb.ListTransactionsRequest, context: Context
+    ) -> pb.ListTransactionsResponse:
+        """List the transactional ids that this node coordinates."""
+        listed = await or_abort(self._transactions.ids.list_transactions(self._caller(context)), context)
+        response = pb.ListTransactionsResponse()
+        async for name, metadata in in_slices(listed.items()):
+            response.transactions.append(self._transaction_message(name, metadata))
+        return response
+
+    async def DescribeTransaction(
+        self, request: pb.DescribeTransactionRequest, context: Context
+    ) -> pb.DescribeTransactionResponse:
+        """Describe a transactional id with the partitions of its open transaction."""
+        name = request.transactional_id
+        metadata = await or_abort(self._transactions.ids.describe_transaction(self._caller(context), name), context)
+        response = pb.DescribeTransactionResponse(transaction=self._transaction_message(name, metadata))
+        async for topic, index in in_slices(metadata.partitions):
+            response.transaction.partitions.add(topic=topic, partition=index)
+        return response
+
+    def _transaction_message(self, name: str, metadata: TransactionMetadata) -> pb.DescribedTransaction:
+        return pb.DescribedTransaction(
+            transactional_id=name,
+            state=metadata.state.label,
+            producer_id=metadata.producer.producer_id,
+            producer_epoch=metadata.producer.epoch,
+            timeout_ms=metadata.timeout_ms,
+            start_ms=metadata.start_ms,
+            age_ms=metadata.age_ms(self._transactions.clock.wall_ms()),
+        )
+
+    async def AbortTransaction(
+        self, request: pb.AbortTransactionRequest, context: Context
+    ) -> pb.AbortTransactionResponse:
+        """Abort a transaction through its coordinator."""
+        producer = ProducerIdAndEpoch(request.producer_id, request.producer_epoch)
+        abort = AbortTransaction(request.transactional_id, producer, request.start_ms)
+        await or_abort(self._transactions.ids.abort_transaction(self._caller(context), abort), context)
+        return pb.AbortTransactionResponse()
+
+    async def FindHangingTransactions(
+        self, _request: pb.FindHangingTransactionsRequest, context: Context
+    ) -> pb.FindHangingTransactionsResponse:
+        """Check the partitions that this node leads."""
+        hanging = await or_abort(self._transactions.partitions.find_hanging(self._caller(context)), context)
+        return pb.FindHangingTransactionsResponse(
+            transactions=[_open(transaction) async for transaction in in_slices(hanging)]
+        )
+
+    async def AbortHangingTransaction(
+        self, request: pb.AbortHangingTransactionRequest, context: Context
+    ) -> pb.AbortHangingTransactionResponse:
+        """Abort a hanging transaction in a partition that this node leads."""
+        position = request.topic, request.partition, request.start_offset
+        await or_abort(self._transactions.partitions.abort_if_hanging(self._caller(context), *position), context)
+        return pb.AbortHangingTransactionResponse()
+
+    async def DescribeGroupPositions(
+        self, request: pb.DescribeGroupPositionsRequest, context: Context
+    ) -> pb.DescribeGroupPositionsResponse:
+        """Tell what follows a group's offsets."""
+        offsets = {
+            (position.topic, position.partition): position.offset async for position in in_slices(request.positions)
+        }
+        describing = self._transactions.partitions.describe_positions(self._caller(context), request.group_id, offsets)
+        response = pb.DescribeGroupPositionsResponse()
+        async for (topic, index), (offset, transaction) in in_slices((await or_abort(describing, context)).items()):
+            waits_for = None if transaction is None else _open(transaction)
+            response.positions.add(topic=topic, partition=index, next_record_offset=offset, waits_for=waits_for)
+        return response
+
+
+def _open(transaction: OpenTransaction) -> pb.OpenTransaction:
+    return pb.OpenTransaction(
+        topic=transaction.key.topic,
+        partition=transaction.key.partition,
+        start_offset=transaction.first_offset,
+        producer_id=transaction.key.producer_id if transaction.shows_producer else -1,
+        transactional_id=transaction.transactional_id,
+        age_ms=transaction.age_ms,
+        hanging=transaction.is_hanging,
+    )

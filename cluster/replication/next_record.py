@@ -1,0 +1,42 @@
+"""Finds the record that a group reads next, for its lag. Many clients never commit an offset after a marker."""
+
+import asyncio
+
+from msgspec import Struct
+
+from ottla.cluster.replication.partition import Partition
+from ottla.records.batch import iter_headers
+from ottla.records.transactions import AbortedBatches
+
+READ_BYTES = (1, 1, 4 << 10, *[128 << 10] * 64)
+"""The reads of one search. Usually the first or the second batch ends it."""
+
+
+class NextRecord(Struct, frozen=True, array_like=True):
+    """The first record from some offset on that is neither a marker nor aborted.
+
+    offset: the high watermark if there is none. timestamp_ms: of its batch, or -1. is_open: it begins an open
+    transaction, so a read_committed consumer waits there.
+    """
+
+    offset: int
+    timestamp_ms: int = -1
+    is_open: bool = False
+
+
+async def find_next_record(partition: Partition, offset: int, reads_max: int = len(READ_BYTES)) -> NextRecord:
+    """Search from an offset on. After 8 MiB or `reads_max`, the rest counts as unread. Raises the errors of a read."""
+    for max_bytes in READ_BYTES[:reads_max]:
+        await asyncio.sleep(0)
+        offset = max(offset, partition.log.log_start_offset)
+        if offset >= partition.high_watermark:
+            break
+        batches, end = partition.read(offset, max_bytes, end_offset=partition.high_watermark)
+        aborted = AbortedBatches(partition.log.aborted_transactions(offset, end))
+        for _, header in iter_headers(batches):
+            offset = max(offset, header.base_offset)
+            is_open = offset == partition.last_stable_offset
+            if is_open or (header.records_count and not header.is_control and header not in aborted):
+                return NextRecord(offset, header.base_timestamp, is_open)
+        offset = max(offset, end)
+    return NextRecord(offset)
