@@ -37,6 +37,7 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     granted: int = -1
     # The follower's disk is full: send no records, only the log start offset, so that it can delete old ones, too.
     waits_for_room: bool = False
+    log_start_offset: int = 0
 
 
 class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -174,6 +174,7 @@ class LeaderSession:
         self._subscriptions[number] = subscription
         self._by_partition[identity] = number
         partition.leader().follower_has_room(self._follower, room=not request.waits_for_room)
+        partition.leader().follower_starts_at(self._follower, request.log_start_offset)
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
 

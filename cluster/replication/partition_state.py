@@ -69,6 +69,7 @@ class FollowerProgress(msgspec.Struct):
     time, even if the log has grown since (under constant load it always has).
     broker_epoch: the follower's incarnation, so that a restarted follower cannot join on its past progress (KIP-903).
     no_room: the follower has reported a full disk and has not resubscribed since.
+    log_start_offset: when it subscribed. It is above the leader's if the leader has missed a deletion.
     """
 
     end_offset: int = -1
@@ -77,6 +78,7 @@ class FollowerProgress(msgspec.Struct):
     mark_offset: int = -1
     mark_ms: int = 0
     no_room: bool = False
+    log_start_offset: int = 0
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
         """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
@@ -257,6 +259,11 @@ class LeaderState(msgspec.Struct):
         progress = self.followers.get(replica)
         if progress is not None:
             progress.no_room = not room
+
+    def follower_starts_at(self, replica: int, log_start_offset: int) -> None:
+        """Record the first offset that a follower can serve to consumers."""
+        if replica in self.followers:
+            self.followers[replica].log_start_offset = log_start_offset
 
     def without_room(self, leaving: frozenset[int]) -> frozenset[int]:
         """Return ISR members with full disks, as many as can be removed in addition to `leaving`.

@@ -25,6 +25,6 @@ def nearest_replica(state: LeaderState, offset: int, log_start_offset: int, near
     found = [
         (progress.end_offset, progress.caught_up_ms, replica)
         for replica, progress in state.followers.items()
-        if replica in state.isr and progress.end_offset >= offset and near(replica)
+        if replica in state.isr and progress.log_start_offset <= offset <= progress.end_offset and near(replica)
     ]
     return max(found)[2] if found else None

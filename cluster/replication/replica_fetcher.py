@@ -263,6 +263,7 @@ class ReplicaFetcher:
             flushed_offset=log_.flushed_offset,
             granted=self._grants.add_subscription(identity),
             waits_for_room=following.waits_for_room,
+            log_start_offset=log_.log_start_offset,
         )
 
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
