@@ -21,6 +21,7 @@ NIGHTLY = {
     "endurance": r"integration/(day|endurance)/",
     "upgrade": r"integration/upgrade/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
+    "transaction-kills": r"integration/test_transaction_kills.py",
     "processes": r"integration/",
     "commands": r"ottla/cli/",
     "other-tests": r"",

@@ -6,12 +6,12 @@ is Jepsen's: "ok", "fail" (it certainly had no effect), or "info" (it may take e
 
 from collections.abc import Iterable, Sequence
 from functools import cached_property
-from typing import Annotated, Literal, TypeVar, cast
+from typing import Annotated, Literal, NamedTuple, TypeVar, cast
 
 import msgspec
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import ChaosScenario, Ending
 
 ERROR_MAX = 200
 """The length of an error message in the history."""
@@ -132,6 +132,58 @@ class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
     dead_letters: tuple[int, ...]
 
 
+class TransactionWrite(NamedTuple):
+    """A record of a transaction. Its value is unique. key: only in a compacted topic. offset: -1 if unknown."""
+
+    topic: str
+    partition: int
+    value: str
+    key: str = ""
+    offset: int = -1
+
+
+class TransactionOp(HistoryEvent, frozen=True, tag="transaction"):
+    """A transaction has ended for its client. "ok": the commit was acknowledged. "fail": it cannot have committed.
+
+    client: stands for one transactional id if it is `ordered`. reads: the values whose offsets are committed.
+    """
+
+    start: Time
+    client: str
+    ending: Ending
+    status: OpStatus
+    writes: tuple[TransactionWrite, ...]
+    reads: tuple[str, ...] = ()
+    error: str = ""
+
+    def __str__(self) -> str:
+        return f"the transaction of {self.client} at {self.start:.3f} s"
+
+
+class CommittedPollOp(HistoryEvent, frozen=True, tag="committed-poll"):
+    """A consumer with read_committed received records of transactions, or an error."""
+
+    client: str
+    topic: str
+    records: tuple[Polled, ...]
+    error: str = ""
+
+
+class DeleteRecordsOp(HistoryEvent, frozen=True, tag="delete-records"):
+    """The test asked to delete the records below an offset. After an error, they may be deleted, too."""
+
+    topic: str
+    partition: int
+    offset: int
+    error: str = ""
+
+
+class TransactionsFinished(HistoryEvent, frozen=True, tag="transactions-finished"):
+    """The last transaction has written to every partition, and these readers have had their time to receive it."""
+
+    readers: tuple[str, ...]
+
+
 class FinalRead(HistoryEvent, frozen=True, tag="final-read"):
     """A new consumer has read all partitions to their ends, after the last fault and the last send."""
 
@@ -202,6 +254,7 @@ _DECODER: msgspec.json.Decoder[HistoryEvent] = msgspec.json.Decoder(
     RunStarted | ClientStarted | SendOp | PollOp | AssignOp | CommitOp | RegisterOp | FinalRead | FaultInjected
     | PartitionObserved | ControllerObserved | HostObserved | ViolationObserved | RunAborted | ClientsReady
     | AppRecordSent | HandlerOp | AppFinished | WarningRaised
+    | TransactionOp | CommittedPollOp | DeleteRecordsOp | TransactionsFinished
 )  # fmt: skip
 
 

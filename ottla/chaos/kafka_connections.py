@@ -9,6 +9,9 @@ from ottla.client.kafka.connection import BrokerConnection, connect
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Request, Response
 
+GROUP_KEY, TRANSACTION_KEY = 0, 1
+"""The key types of FindCoordinator."""
+
 R = TypeVar("R", bound=Response)
 
 

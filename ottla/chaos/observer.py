@@ -9,7 +9,7 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_until_first_ends
-from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 PARTITIONS_EVERY_S = 0.05
 CONTROLLER_EVERY_S = 0.2
@@ -31,6 +31,9 @@ class ClusterObserver:
         self.expects_topic = False
         self.other_topics: list[str] = []
         """Topics that clients use, and that must be in sync if they exist."""
+        self.transaction_topics: list[str] = []
+        self.transaction_inputs: dict[str, tuple[str, int]] = {}
+        """The topic and partition that each transactional id processes."""
         self._sources: list[int] = []
         self._under_replicated_before: set[str] | None = None
 
@@ -84,9 +87,9 @@ class ClusterObserver:
                 candidates = (int(number),)
             case "controller":
                 candidates = (self._controller,)
-            case "coordinator":
+            case "coordinator" | "transaction-coordinator" | "transaction-leader":
                 try:
-                    candidates = (await self._target.admin.coordinator(self._source(), self._group),)
+                    candidates = (await self._look_up_role(name, rng),)
                 except ClientError:
                     return ()
             case "non-leader":
@@ -97,6 +100,16 @@ class ClusterObserver:
                 candidates = tuple(each for each in layout.replicas if (each == layout.leader) == (name == "leader"))
         candidates = tuple(each for each in candidates if each in self._target.ids)
         return (rng.choice(candidates),) if candidates else ()
+
+    async def _look_up_role(self, role: str, rng: random.Random) -> int:
+        admin, source = self._target.admin, self._source()
+        if role == "coordinator":
+            return await admin.coordinator(source, self._group)
+        transactional_id, (topic, partition) = rng.choice(list(self.transaction_inputs.items()))
+        if role == "transaction-coordinator":
+            return await admin.transaction_coordinator(source, transactional_id)
+        layout = (await admin.layouts(source, topic)).get(partition)
+        return layout.leader if layout else -1
 
     async def wait_until_healthy(self, timeout_s: float) -> str:
         """Wait until every node reports that all replicas are in sync. Returns "", or what was still wrong."""
@@ -109,7 +122,7 @@ class ClusterObserver:
         for node in self._target.ids:
             if not self._target.has_joined(node):
                 return f"node {node} has not joined the cluster"
-            for topic in (self.topic, OFFSETS_TOPIC, *self.other_topics):
+            for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, *self.transaction_topics, *self.other_topics):
                 try:
                     found = await self._target.admin.layouts(node, topic)
                 except ClientError as error:

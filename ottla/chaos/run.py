@@ -13,6 +13,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
@@ -37,6 +38,9 @@ class ChaosRun:
         self.recorder = HistoryRecorder()
         self.clients = WorkloadClients(scenario.workload, target, topic, scenario.seed, self.recorder)
         self._app = AppUnderTest(scenario.app, target, scenario.seed, self.recorder) if scenario.app else None
+        self._transactions: TransactionClients | None = None
+        if scenario.transactions is not None:
+            self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.phase = "waiting for the cluster"
         self.ready_at: float | None = None
@@ -79,11 +83,16 @@ class ChaosRun:
                 await self._app.start_app(tasks, self.scenario.workload.partitions, REPLICAS)
             await self.clients.start_clients(tasks, START_TIMEOUT_S)
             self.observer.other_topics = [*self._retry_logs(), *(self._app.topics if self._app else ())]
+            if self._transactions is not None:
+                await self._transactions.start_transactions(tasks, START_TIMEOUT_S)
+                self.observer.transaction_inputs = self._transactions.inputs
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
             if not await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan):
                 raise ChaosError("the state of the nodes is unknown, so the log was not read")
             self.phase = "reading the log"
+            if self._transactions is not None:
+                await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
             if self._app is not None:
                 await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
@@ -96,9 +105,14 @@ class ChaosRun:
     async def _create_topic(self) -> None:
         await self._require_health()
         workload, replicas = self.scenario.workload, min(REPLICAS, len(self._target.ids))
-        config = {"min.insync.replicas": str(replicas // 2 + 1)} | workload.topic_config
+        config = {"min.insync.replicas": str(replicas // 2 + 1)}
         self._has_topic = True
-        await self._target.admin.create_topic(self._topic, workload.partitions, replicas, config)
+        if self._transactions is not None:
+            await self._transactions.create_topics(replicas, config)
+            self.observer.transaction_topics = [*self._transactions.topics.partition_counts]
+        await self._target.admin.create_topic(
+            self._topic, workload.partitions, replicas, config | workload.topic_config
+        )
         self.observer.expects_topic = True
         await self._require_health()
 
@@ -110,6 +124,9 @@ class ChaosRun:
         admin, groups = self._target.admin, sorted(self.clients.groups)
         await self.observer.wait_until_healthy(self.scenario.guarantees.recovery_seconds)
         topics = [self._topic, *self._retry_logs()]
+        if self._transactions is not None:
+            groups.append(self._transactions.group)
+            topics += self._transactions.topics.partition_counts
         for delete, names in ((admin.delete_group, groups), (admin.delete_topic, topics)):
             for name in names:
                 try:

@@ -9,15 +9,18 @@ from msgspec.structs import replace
 
 RECORDS_MAX = 5_000_000
 """The checkers keep a whole history in memory, about a kilobyte for each record."""
+TRANSACTION_RECORDS = 4
 AMOUNT_MIN = 0.001
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
 ConsumerKind = Literal["grpc", "kafka", "kafka-follower"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
-NodeRole = Annotated[
-    str, Meta(pattern=r"^(any|all|controller|coordinator|non-leader|(leader|follower)(:\d{1,3})?|node:\d{1,9})$")
-]
+ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
+Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
+"""What a processor plans to do with a transaction; docs/chaos.md describes each."""
+_PLAIN_ROLES = "any|all|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
+NodeRole = Annotated[str, Meta(pattern=rf"^({_PLAIN_ROLES}|(leader|follower)(:\d{{1,3}})?|node:\d{{1,9}})$")]
 
 
 class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
@@ -92,6 +95,25 @@ class AppWorkload(_Section, frozen=True):
     dead_letters: str = ""
 
 
+class TransactionWorkload(_Section, frozen=True):
+    """Processors that read each other's records and write new ones in transactions, on three new topics.
+
+    readers: read these topics with read_committed. rate: the most transactions per second of each processor, on
+    average. endings: the weight of each. late_requests: the share of the requests for transactions that the simulator
+    delivers late or again. topic_config: of all three topics.
+    """
+
+    processors: Annotated[tuple[ProcessorKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
+    readers: Annotated[tuple[ConsumerKind, ...], Meta(min_length=1, max_length=5)] = ("grpc", "kafka")
+    rate: Annotated[float, Meta(ge=0.05, le=100)] = 5
+    timeout_seconds: Annotated[float, Meta(ge=1, le=900)] = 5
+    endings: Annotated[dict[Ending, Annotated[int, Meta(ge=1, le=10**6)]], Meta(min_length=1)] = msgspec.field(
+        default_factory=lambda: {"commit": 75, "abort": 15, "timeout": 1, "zombie": 4, "kill": 4, "abandon": 1}
+    )
+    late_requests: Annotated[float, Meta(ge=0, le=0.5)] = 0.0
+    topic_config: dict[str, str] = {}
+
+
 class FaultRule(_Section, frozen=True):
     """Faults to inject: each kind on each role.
 
@@ -152,6 +174,7 @@ class ChaosScenario(_Section, frozen=True):
     node_config: dict[str, str] = {}
     workload: Workload = Workload()
     app: AppWorkload | None = None
+    transactions: TransactionWorkload | None = None
     faults: tuple[FaultRule, ...] = ()
     guarantees: Guarantees = Guarantees()
 
@@ -164,5 +187,7 @@ class ChaosScenario(_Section, frozen=True):
         records = self.seconds * (
             self.workload.rate * len(self.workload.producers) + (self.app.rate if self.app else 0)
         )
+        if self.transactions is not None:
+            records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
         if records > RECORDS_MAX:
             raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")

@@ -33,7 +33,8 @@ def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) ->
 def scenario_text(scenario: ChaosScenario) -> str:
     """Return the text that `parse_scenario` turns into this scenario."""
     values = msgspec.to_builtins(scenario)
-    tables = [(f"[{name}]", values.pop(name)) for name in ("workload", "app", "guarantees") if values[name]]
+    names = "workload", "app", "transactions", "guarantees"
+    tables = [(f"[{name}]", values.pop(name)) for name in names if values[name]]
     tables += [("[[faults]]", each) for each in values.pop("faults")]
     return "\n".join([_lines(values), *(f"{heading}\n{_lines(table)}" for heading, table in tables)])
 

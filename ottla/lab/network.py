@@ -29,6 +29,7 @@ from ottla.cluster.peers.network import (
 )
 
 QUEUE_FRAMES = 64
+REPEAT_DELAYS_S = (0.02, 0.2, 2.0, 10.0)
 
 
 class SimNetwork:
@@ -42,6 +43,8 @@ class SimNetwork:
         self.break_chance = break_chance
         self.links = Links()
         self.listeners: dict[str, SimPeerNetwork] = {}
+        self.repeat_chances: dict[str, float] = {}
+        """By method: the probability that a request arrives a second time, later."""
         self.frames = 0
         self._trace = hashlib.sha256()
 
@@ -58,6 +61,12 @@ class SimNetwork:
     def note(self, what: str) -> None:
         """Add an event to the trace."""
         self._trace.update(f"{self.loop.time():.9f} {what}\n".encode())
+
+    def repeat_delay_s(self, method: str) -> float:
+        """Decide when a request arrives again; 0 for never."""
+        if method in self.repeat_chances and self._rng.random() < self.repeat_chances[method]:
+            return self._rng.uniform(0, self._rng.choice(REPEAT_DELAYS_S))
+        return 0.0
 
     async def travel(self, source: int, target: int, size: int, opened_s: float = inf) -> None:
         """Wait as long as a frame takes to arrive. Raises PeerGoneError when the connection breaks."""
@@ -161,6 +170,8 @@ class SimPeerNetwork:
                 other = self._find(peer, method)
                 reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
                 other.spawn(other.answer(self.node_id, method, request, reply))
+                if delay_s := self._network.repeat_delay_s(method):
+                    other.spawn(other.answer_again(self.node_id, method, request, delay_s))
                 answer = await reply
                 await self._network.travel(peer.node_id, self.node_id, len(answer))
                 return answer
@@ -233,6 +244,12 @@ class SimPeerNetwork:
             raise
         if not reply.done():
             reply.set_result(result)
+
+    async def answer_again(self, source: int, method: str, request: bytes, delay_s: float) -> None:
+        """Handle a late copy of a call, as if a retry had overtaken the first attempt. Nobody gets the reply."""
+        assert self._service is not None
+        await asyncio.sleep(delay_s)
+        await self._service.call(source, method, request)
 
     async def serve_stream(self, method: str, side: AcceptedStream, connection: "asyncio.Task[None]") -> None:
         """Serve one stream."""

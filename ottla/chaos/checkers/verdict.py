@@ -14,6 +14,7 @@ from ottla.chaos.checkers.host import host_delayed_recovery, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
+from ottla.chaos.checkers.transactions import check_transactions, exercised_transaction_checks
 from ottla.chaos.history import (
     AppFinished,
     AssignOp,
@@ -27,6 +28,8 @@ from ottla.chaos.history import (
     RegisterOp,
     RunAborted,
     SendOp,
+    TransactionOp,
+    TransactionsFinished,
     ViolationObserved,
     WarningRaised,
 )
@@ -64,6 +67,7 @@ def judge_history(history: History) -> Verdict:
         *check_log(history),
         *check_consumers(history),
         *check_handlers(history),
+        *check_transactions(history),
         *check_downtime(history, downtime),
     ]
     rates = undisturbed_rates(history, downtime)
@@ -93,7 +97,10 @@ def judge_history(history: History) -> Verdict:
         through = f"{len(faults)} fault{'s' * (len(faults) != 1)}"
         if skipped:
             through += f"; not tested: {skipped[0] if len(skipped) == 1 else f'{len(skipped)} planned kinds of faults'}"
-        result, explanation = "pass", f"Every guarantee held for {acknowledged:,} acknowledged records and {through}."
+        work = f"{acknowledged:,} acknowledged records"
+        if transactions := history.of_type(TransactionOp):
+            work += f", {len(transactions):,} transactions"
+        result, explanation = "pass", f"Every guarantee held for {work} and {through}."
     if skipped:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
     if unprotected := sends_during_epoch_bumps(history):
@@ -121,6 +128,10 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
             yield f"No call of a handler succeeded{f'; the first raised {calls[0].error}' if calls else ''}."
         if not history.of_type(AppFinished):
             yield "The dead letters of the app were not read at the end."
+    if (history.run.scenario.transactions or history.of_type(TransactionOp)) and not history.of_type(
+        TransactionsFinished
+    ):
+        yield "The records of the transactions were not read at the end."
     if not downtime:
         yield "No record was sent."
     for idle in [each for each in downtime if not each.records][:EXAMPLES_MAX]:
@@ -191,4 +202,4 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "throughput": run.scenario.guarantees.acks_per_second > 0 and bool(rates),
         "election": run.scenario.guarantees.stable_leaders,
     }
-    return {name for name, is_used in used.items() if not is_used}
+    return {name for name in CHECKS if not used.get(name)} - exercised_transaction_checks(history)

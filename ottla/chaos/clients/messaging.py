@@ -22,7 +22,7 @@ SILENCE_S = 15.0
 """A node sends a keepalive every ten seconds."""
 
 
-class _MessagingClient:
+class MessagingClient:
     """Calls one node, and changes to another after an error."""
 
     def __init__(self, setup: ClientSetup) -> None:
@@ -48,8 +48,22 @@ class _MessagingClient:
             reason = plain_reason(error) if isinstance(error, grpc.aio.AioRpcError) else "the stream has ended"
             raise ClientError(reason) from error
 
+    async def _call_with_retries(self, method: str, request: object) -> Any:
+        last_error = "no node has responded"
+        try:
+            async with asyncio.timeout(self._setup.delivery_timeout_s / 2):
+                while True:
+                    try:
+                        async with self._node() as stub:
+                            return await getattr(stub, method)(request, timeout=CALL_TIMEOUT_S)
+                    except ClientError as error:
+                        last_error = str(error)
+                    await asyncio.sleep(RETRY_S)
+        except TimeoutError:
+            raise ClientError(last_error) from None
 
-class PublishWorkloadProducer(_MessagingClient):
+
+class PublishWorkloadProducer(MessagingClient):
     """Implements WorkloadProducer. A request id prevents duplicates, but concurrent calls have no order."""
 
     def __init__(self, setup: ClientSetup) -> None:
@@ -66,26 +80,12 @@ class PublishWorkloadProducer(_MessagingClient):
         except TimeoutError:
             raise NotSentError("too many calls are in progress") from None
         try:
-            return await self._publish(request)
+            return int((await self._call_with_retries("Publish", request)).records[0].offset)
         finally:
             self._calls.release()
 
-    async def _publish(self, request: pb.PublishRequest) -> int:
-        last_error = "no node has responded"
-        try:
-            async with asyncio.timeout(self._setup.delivery_timeout_s / 2):
-                while True:
-                    try:
-                        async with self._node() as stub:
-                            return int((await stub.Publish(request, timeout=CALL_TIMEOUT_S)).records[0].offset)
-                    except ClientError as error:
-                        last_error = str(error)
-                    await asyncio.sleep(RETRY_S)
-        except TimeoutError:
-            raise ClientError(last_error) from None
 
-
-class PullWorkloadConsumer(_MessagingClient):
+class PullWorkloadConsumer(MessagingClient):
     """Implements WorkloadConsumer. Each poll acknowledges the records of the one before."""
 
     def __init__(self, setup: ClientSetup) -> None:
@@ -103,7 +103,7 @@ class PullWorkloadConsumer(_MessagingClient):
         return _values(response.records)
 
 
-class StreamWorkloadConsumer(_MessagingClient):
+class StreamWorkloadConsumer(MessagingClient):
     """Implements WorkloadConsumer with Consume. Each poll acknowledges the records of the one before."""
 
     def __init__(self, setup: ClientSetup) -> None:

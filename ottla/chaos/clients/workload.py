@@ -89,7 +89,7 @@ class WorkloadClients:
             clients = self.producers | self.readers
             return [name for name, progress in clients.items() if len(progress.last) < workload.partitions]
 
-        await self._wait_while(unserved, timeout_s)
+        await wait_while(unserved, timeout_s, self._recorder)
         if names := unserved():
             raise ChaosError(f"{', '.join(names)} did not work within {timeout_s:g} s, before any fault")
 
@@ -118,7 +118,9 @@ class WorkloadClients:
             self._recorder.record(ViolationObserved(self._recorder.now(), "no-recovery", text))
         else:
             readers = self.readers.values()
-            await self._wait_while(lambda: any(not each.values >= final.values for each in readers), timeout_s)
+            await wait_while(
+                lambda: any(not each.values >= final.values for each in readers), timeout_s, self._recorder
+            )
             # Only now: an interruption during the wait must not make records look unseen.
             self._recorder.record(FinalRead(self._recorder.now(), name))
         for task in self._reading:
@@ -141,15 +143,17 @@ class WorkloadClients:
                         waiting.discard(each.client)
             return waiting
 
-        await self._wait_while(still_waiting, max(timeout_s, COMMITS_MIN_S))
+        await wait_while(still_waiting, max(timeout_s, COMMITS_MIN_S), self._recorder)
         if still_waiting():
             text = f"{recorder.now() - since:.0f} s after the last fault, no write of {min(waiting)} has been accepted"
             recorder.record(ViolationObserved(recorder.now(), "no-recovery", text))
 
-    async def _wait_while(self, condition: Callable[[], object], timeout_s: float) -> None:
-        deadline = self._recorder.now() + timeout_s
-        while condition() and self._recorder.now() < deadline:  # noqa: ASYNC110 - cheaper than an event per record
-            await asyncio.sleep(POLL_S)
+
+async def wait_while(condition: Callable[[], object], timeout_s: float, recorder: HistoryRecorder) -> None:
+    """Return when a condition is false, or after `timeout_s`."""
+    deadline = recorder.now() + timeout_s
+    while condition() and recorder.now() < deadline:  # noqa: ASYNC110 - cheaper than an event per record
+        await asyncio.sleep(POLL_S)
 
 
 def _only_in_ottla(workload: Workload) -> list[str]:

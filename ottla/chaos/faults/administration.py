@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
@@ -13,26 +14,31 @@ RETRY_S = 0.25
 
 
 class Reassign(FaultKind):
-    """Moves a partition's replica off a node, and back."""
+    """Moves a partition's replica off a node, and back. The first partitions of the transactions' topics follow it."""
 
     overlaps_itself = False
 
     async def apply_fault(self, injection: Injection) -> str:
-        observer, admin, node = injection.observer, injection.target.admin, injection.nodes[0]
+        observer, node = injection.observer, injection.nodes[0]
         layouts, loop = observer.layouts, asyncio.get_running_loop()
         partition = max(layouts, key=lambda each: (layouts[each].leader == node, node in layouts[each].replicas))
         before = layouts[partition].replicas
         spare = [each for each in injection.target.ids if each not in before]
         leaving = node if node in before else before[0]
         moved = (*(each for each in before if each != leaving), *spare[:1])
-        await _retry_request(injection, lambda: admin.reassign(observer.topic, partition, moved))
+        await self._move(injection, partition, moved)
         await injection.hold()
         deadline_s = loop.time() + injection.recovery_s
         while layouts[partition].replicas == before and loop.time() < deadline_s and not injection.interrupted.is_set():
             await injection.hold(RETRY_S)
         seen = layouts[partition].replicas
-        await _retry_request(injection, lambda: admin.reassign(observer.topic, partition, before))
+        await self._move(injection, partition, before)
         return f"the replicas of partition {partition} changed from {before} to {seen}" if seen != before else ""
+
+    async def _move(self, injection: Injection, partition: int, replicas: tuple[int, ...]) -> None:
+        observer = injection.observer
+        for topic, number in {observer.topic: partition, **dict.fromkeys(observer.transaction_topics, 0)}.items():
+            await _retry_request(injection, partial(injection.target.admin.reassign, topic, number, replicas))
 
 
 class TopicChurn(FaultKind):

@@ -78,6 +78,9 @@ def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
         raise ChaosError(f"no cluster survives {kind} on all nodes: choose another role")
     if isinstance(KINDS[kind], LoseMajority) and scenario.nodes != 3:
         raise ChaosError(f"{kind} would destroy all replicas of a partition on {scenario.nodes} nodes: use 3 nodes")
+    processors = scenario.transactions.processors if scenario.transactions else ()
+    if role.startswith("transaction-") and not set(processors) - {"publish"}:
+        raise ChaosError(f"the role {role} needs a transactional id: add a grpc or kafka processor to [transactions]")
     name, _, number = role.partition(":")
     if name != "node" and number and int(number) >= scenario.workload.partitions:
         raise ChaosError(f"the role {role} does not exist: use a partition below {scenario.workload.partitions}")

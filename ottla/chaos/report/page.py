@@ -1,5 +1,6 @@
 """The report as one HTML file without scripts or external resources."""
 
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -8,7 +9,7 @@ from xml.etree.ElementTree import Element, tostring
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.checkers.downtime import Gap
 from ottla.chaos.checkers.verdict import Verdict
-from ottla.chaos.history import FaultInjected, History, HostObserved, PartitionObserved, encode_events
+from ottla.chaos.history import FaultInjected, History, HostObserved, PartitionObserved, TransactionOp, encode_events
 from ottla.chaos.report.failovers import Failover, FailoverFinder
 from ottla.chaos.report.legend import add_legend
 from ottla.chaos.report.markup import add_element
@@ -63,6 +64,7 @@ class ReportPage:
         self._add_failovers()
         self._add_isr_changes()
         self._add_clients()
+        self._add_transactions()
         self._add_checks()
         self._add_setup()
         return f"<!doctype html>\n{tostring(page, encoding='unicode', method='html')}\n"
@@ -142,6 +144,16 @@ class ReportPage:
         note = "A producer is down while it waits and gets no ack; a reader is down while sent records do not arrive."
         columns = "client", "partition", "records after warm-up", "availability", "longest downtime", "after"
         self._add_table("Downtime of each client", note, columns, rows)
+
+    def _add_transactions(self) -> None:
+        results: dict[tuple[str, str], Counter[str]] = defaultdict(Counter)
+        for transaction in self._history.of_type(TransactionOp):
+            results[transaction.client, transaction.ending][transaction.status] += 1
+        if results:
+            rows = [(*key, counts["ok"], counts["fail"], counts["info"]) for key, counts in sorted(results.items())]
+            note = "These are the results that the clients saw. The checkers learn unknown results from the readers."
+            columns = "client", "planned ending", "committed", "aborted", "unknown"
+            self._add_table("Transactions", note, columns, rows)
 
     def _add_failovers(self) -> None:
         finder = FailoverFinder(self._history, self._verdict)

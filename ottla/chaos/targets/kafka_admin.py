@@ -6,12 +6,12 @@ A client library does not let its caller choose the broker, and would wait for o
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
-from ottla.chaos.kafka_connections import KafkaConnectionPool
+from ottla.chaos.kafka_connections import TRANSACTION_KEY, KafkaConnectionPool
 from ottla.chaos.targets.ports import PartitionLayout
 from ottla.client.errors import NoBrokerError
 from ottla.lab.outside.brokers import check
 from ottla.wire.messages import alter_partition_reassignments as moves
-from ottla.wire.messages import create_topics, describe_quorum
+from ottla.wire.messages import create_topics, delete_records, describe_quorum
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
@@ -66,6 +66,23 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         found = await self.call(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
         check(found.error_code, found.error_message, f"group {group}")
         return found.node_id
+
+    async def transaction_coordinator(self, node: int, transactional_id: str) -> int:
+        request = FindCoordinatorRequest(key=transactional_id, key_type=TRANSACTION_KEY)
+        response = await self.call(node, request, FindCoordinatorResponse, 2)
+        check(response.error_code, response.error_message, f"transactional id {transactional_id}")
+        return response.node_id
+
+    async def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
+        layout = (await self.layouts(await self._responding_node(), topic)).get(partition)
+        if layout is None or layout.leader not in self.addresses:
+            raise NoBrokerError(f"{topic}-{partition} has no leader")
+        records = delete_records.DeleteRecordsPartition(partition_index=partition, offset=before_offset)
+        request = delete_records.DeleteRecordsRequest(
+            topics=(delete_records.DeleteRecordsTopic(name=topic, partitions=(records,)),), timeout_ms=CHANGE_TIMEOUT_MS
+        )
+        response = await self.call(layout.leader, request, delete_records.DeleteRecordsResponse, 1)
+        check(response.topics[0].partitions[0].error_code, None, f"{topic}-{partition}")
 
     async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None:
         configs = tuple(create_topics.CreatableTopicConfig(name=key, value=value) for key, value in config.items())

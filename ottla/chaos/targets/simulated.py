@@ -18,11 +18,15 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
 from ottla.client.randomness import SEEDS
 from ottla.cluster.clocks.cluster_clock import SystemClock
+from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.services.producer_transaction import VERIFY
+from ottla.cluster.services.transaction_markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
 from ottla.lab.invariants.watch import InvariantWatch
@@ -45,6 +49,10 @@ class _ImpairedCluster(SimCluster):
         super().__init__(seed, scenario.nodes)
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
         settings = {"offsets.topic.num.partitions": 2, **replication_defaults(self.size, self.static), **self.static}
+        if scenario.transactions is not None:
+            settings["transaction.state.log.num.partitions"] = 2
+            methods = WRITE_MARKERS.name, VERIFY.name
+            self.network.repeat_chances = dict.fromkeys(methods, scenario.transactions.late_requests)
         assignments = [f"{key}={value}" for key, value in (settings | scenario.node_settings).items()]
         self._config = load(None, {}, assignments)
 
@@ -219,6 +227,13 @@ class _SimulatedAdmin:
 
     async def coordinator(self, node: int, group: str) -> int:
         return await Admin(self._cluster.address(node)).coordinator(group)
+
+    async def transaction_coordinator(self, node: int, transactional_id: str) -> int:
+        layouts = await self.layouts(node, TRANSACTIONS_TOPIC)
+        return layouts[partition_for(transactional_id, len(layouts))].leader if layouts else -1
+
+    async def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
+        await self._admin.delete_records(topic, partition, before_offset)
 
     async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None:
         await self._admin.create_topic(topic, partitions=partitions, replication_factor=replicas, configs=config)

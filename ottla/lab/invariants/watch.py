@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Collection, Iterator
 from functools import partial
-from itertools import product
+from itertools import count, product
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
@@ -18,10 +18,13 @@ from ottla.lab.invariants.raft_leader import RaftLeaderInvariants
 from ottla.lab.invariants.recovery import RecoveryInvariants
 from ottla.lab.invariants.replicas import ReplicaInvariants
 from ottla.lab.invariants.storage import check_failed_syncs, metadata_log_problems
+from ottla.lab.invariants.transactions import TransactionInvariants
 from ottla.lab.sim_cluster import SimCluster
 
 SWEEP_S = 0.5
 """Everything is also checked at this interval, which finds brokers that have started."""
+SWEEPS_PER_REPLAY = 6
+"""The checks of transactions read whole logs, so they run less often."""
 REACTION_S = 0.01
 """Enough for a running node to handle an event, because computing takes no virtual time."""
 
@@ -36,6 +39,7 @@ class InvariantWatch:
         self._raft = RaftInvariants()
         self._classic_groups = ClassicGroupInvariant()
         self._offset_replay = OffsetReplayInvariant()
+        self._transactions = TransactionInvariants()
         self.of_clients: list[OffsetInvariant] = []
         self._checked_image = -1
         self._cluster_id = ""
@@ -53,8 +57,10 @@ class InvariantWatch:
         await run_until_first_ends(self._check_changes(), self._sweep_periodically())
 
     async def _sweep_periodically(self) -> None:
-        while True:
+        for sweep in count():
             self._request_sweep()
+            for broker in () if sweep % SWEEPS_PER_REPLAY else self._replicas.never_damaged_brokers():
+                self._transactions.check_transactions(broker)
             if before := set(self._problems()):
                 await asyncio.sleep(REACTION_S)
                 for problem in self._problems():

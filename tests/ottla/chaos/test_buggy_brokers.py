@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
-from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
+from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, TransactionWorkload, Workload
 from ottla.chaos.simulation import simulate_scenario
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
@@ -18,9 +18,13 @@ from ottla.cluster.errors import NotEnoughReplicasError
 from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
+from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.partition import LogRead, Partition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.services.producer_transaction import ProducerTransaction
+from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep
+from ottla.cluster.transactions.requests import InitProducer
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
@@ -30,8 +34,10 @@ from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.retry_log_state import RetryLogState
 from ottla.retries.core.source_progress import SourceProgress
+from ottla.storage.compaction import compactor
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.producers.producer_state import ProducerStates
 
 pytestmark = pytest.mark.level("ci")
 
@@ -50,9 +56,20 @@ GROUP = ChaosScenario(
 APP = ChaosScenario(
     seconds=15, workload=replace(CLIENTS, rate=1), app=AppWorkload(keys=2, restart_every=2), guarantees=Guarantees(15)
 )
+PROCESSORS = TransactionWorkload(("kafka",), ("kafka",), 6, 1, {"commit": 2, "abort": 1})
+TRANSACTIONS = ChaosScenario(
+    seconds=6,
+    node_config={"log.retention.check.interval.ms": "1000"},
+    workload=replace(CLIENTS, rate=1, consumers=()),
+    transactions=PROCESSORS,
+    guarantees=Guarantees(3),
+)
+LATE_REQUESTS = replace(TRANSACTIONS, transactions=replace(PROCESSORS, rate=100, late_requests=0.4))
+ZOMBIES = replace(TRANSACTIONS, transactions=replace(PROCESSORS, endings={"zombie": 1}))
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 BUGS: dict[Bug, tuple[ChaosScenario, set[str]]] = {}
+PASSED_WITHOUT_BUG: list[ChaosScenario] = []
 
 
 def found_by(scenario: ChaosScenario, *checks: str) -> Callable[[Bug], None]:
@@ -239,11 +256,75 @@ def the_leader_refuses_records_for_eight_seconds(patch: pytest.MonkeyPatch) -> N
     wrap(patch, Partition, "append_as_leader", append)
 
 
+@found_by(TRANSACTIONS, "G1a", "G1c")
+def readers_pass_the_last_stable_offset(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Partition, "last_stable_offset", Partition.high_watermark)
+
+
+@found_by(TRANSACTIONS, "G1a", "invariant")
+def a_log_forgets_its_aborted_transactions(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PartitionLog, "aborted_transactions", lambda *_: [])
+
+
+@found_by(TRANSACTIONS, "torn-transaction")
+def compaction_lets_aborted_records_replace_committed_ones(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(compactor, "aborted_transactions", lambda *_: [])
+
+
+@found_by(TRANSACTIONS, "processed-twice")
+def the_offsets_of_a_transaction_are_never_committed(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, PendingOffsets, "end", lambda original, *args, **_: original(*args, commit=False))
+
+
+@found_by(TRANSACTIONS, "unprocessed")
+def the_offsets_of_an_aborted_transaction_are_committed(patch: pytest.MonkeyPatch) -> None:
+    wrap(patch, PendingOffsets, "end", lambda original, *args, **_: original(*args, commit=True))
+
+
+@found_by(TRANSACTIONS, "hanging-transaction")
+def transactions_never_time_out(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(TransactionCoordinator, "next_deadline_ms", lambda *_: None)
+
+
+@found_by(TRANSACTIONS, "invariant")
+def a_coordinator_has_an_id_that_its_log_lacks(patch: pytest.MonkeyPatch) -> None:
+    def replay(original: Any, coordinator: TransactionCoordinator, records: Any) -> None:
+        original(coordinator, records)
+        for metadata in list(coordinator.committed.values()):
+            coordinator.committed["unlogged"] = metadata
+
+    wrap(patch, TransactionCoordinator, "replay", replay)
+
+
+@found_by(LATE_REQUESTS, "torn-transaction")
+def a_repeated_marker_ends_the_next_transaction(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ProducerStates, "note_decision", lambda *_: None)
+
+
+@found_by(LATE_REQUESTS, "G1a")
+def a_late_batch_is_not_verified(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(ProducerTransaction, "check", lambda *_: None)
+
+
+@found_by(ZOMBIES, "unfenced-zombie", "G0")
+def a_new_producer_shares_the_epoch_of_the_old_one(patch: pytest.MonkeyPatch) -> None:
+    def decide(original: Any, request: InitProducer, coordinator: TransactionCoordinator, reply: Any, now: Any) -> Any:
+        if metadata := coordinator.latest(request.key):
+            return TransactionStep().answer(reply, metadata.producer)
+        return original(request, coordinator, reply, now)
+
+    wrap(patch, InitProducer, "decide", decide)
+    patch.setattr(ProducerStates, "check", lambda *_: None)
+    patch.setattr(CommittedOffsets, "unstable", lambda *_: ())
+
+
 @pytest.mark.parametrize("bug", BUGS)
 def test_a_bug_is_reported(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
     scenario, expected = BUGS[bug]
-    verdict = simulate_scenario(scenario).verdict
-    assert verdict.result == "pass", verdict.explanation
+    if scenario not in PASSED_WITHOUT_BUG:
+        verdict = simulate_scenario(scenario).verdict
+        assert verdict.result == "pass", verdict.explanation
+        PASSED_WITHOUT_BUG.append(scenario)
     bug(monkeypatch)
     verdict = simulate_scenario(scenario).verdict
     assert {name for name, count in verdict.checks.items() if count} >= expected, verdict.explanation

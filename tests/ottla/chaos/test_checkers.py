@@ -30,6 +30,7 @@ from ottla.chaos.history import (
 )
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees
 from tests.ottla.chaos.histories import GOOD, SENDS, final, poll, send
+from tests.ottla.chaos.test_transaction_checkers import BAD_TRANSACTIONS
 
 
 def commit(time: float, client: str, offset: int, status: OpStatus = "ok") -> CommitOp:
@@ -129,7 +130,7 @@ def test_an_anomaly_is_found_under_its_name(name: str, events: list[HistoryEvent
 
 
 def test_every_check_has_a_bad_history() -> None:
-    assert {name for name, _ in BAD} == CHECKS.keys()
+    assert {name for name, _ in (*BAD, *BAD_TRANSACTIONS.values())} == CHECKS.keys()
 
 
 @pytest.mark.parametrize("name", LEGAL)

@@ -13,7 +13,7 @@ from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
 from ottla.chaos.history import decode_history
-from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, Workload
+from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, TransactionWorkload, Workload
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
 from ottla.chaos.targets.processes import ProcessTarget
 from tests.tracked import ROOT
@@ -39,6 +39,7 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("[[faults]]\nkinds = ['lose-data']\nroles = ['all']", "another role"),
         ("nodes = 5\n[[faults]]\nkinds = ['lose-majority']", "use 3 nodes"),
         ("[[faults]]\nkinds = ['slow']\namount = -1", "only clock faults"),
+        ("[[faults]]\nkinds = ['kill']\nroles = ['transaction-leader']", "needs a transactional id"),
     ],
 )
 def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:
@@ -65,9 +66,9 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
     page = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8")
-    tables = ChaosScenario, Workload, AppWorkload, FaultRule, Guarantees
+    tables = ChaosScenario, Workload, AppWorkload, TransactionWorkload, FaultRule, Guarantees
     keys = [key for each in tables for key in each.__struct_fields__]
     assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
     blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))
-    assert plan_faults(parse_scenario(blocks["toml"]), 0)
+    assert all(plan_faults(parse_scenario(text), 0) for text in re.findall(r"```toml\n(.*?)```", page, re.DOTALL))
     assert judge_history(decode_history(blocks["json"].encode().splitlines())).checks["lost-write"] == 1

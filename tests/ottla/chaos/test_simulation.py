@@ -45,6 +45,13 @@ def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
+@pytest.mark.parametrize("seed", seeds(3))
+def test_transactions_hold_under_random_faults(seed: int) -> None:
+    verdict = simulate_scenario(load_scenario("transactions-random", seed=seed)).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert [verdict.checks[name] for name in ("G1a", "torn-transaction", "processed-twice")] == [0, 0, 0]
+
+
 @pytest.mark.parametrize("seed", seeds(5))
 def test_all_guarantees_hold_under_frequent_faults_of_leaders(seed: int) -> None:
     verdict = simulate_scenario(load_scenario("replication", seed=seed)).verdict

@@ -1,7 +1,7 @@
 """A Kafka consumer that fetches each partition separately, from its leader or from a follower (KIP-392)."""
 
 import asyncio
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from ottla.chaos.clients.ports import FOLLOWER_RACK, POLL_S, ClientSetup, MemberPositions, as_text
 from ottla.chaos.clients.simulated_kafka.members import SimClassicMember, SimConsumerMember, SimGroupMember
@@ -10,11 +10,17 @@ from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode
 from ottla.lab.outside.brokers import check
-from ottla.records.stream import decode_batches
-from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
+from ottla.records.batch import iter_headers
+from ottla.records.record import Record, decode_batch
+from ottla.records.stream import end_offset
+from ottla.wire.messages import list_offsets
+from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData
 
 FETCH_WAIT_MS = 2000
 FETCH_BYTES = 1 << 20
+READ_COMMITTED = 1
+EARLIEST = -2
+ABORT_MARKER_KEY = bytes(4)
 
 
 class SimKafkaConsumer:
@@ -81,7 +87,7 @@ class SimKafkaConsumer:
     async def _fetch_or_fail(self, partition: int) -> list[Polled] | ClientError:
         try:
             if partition not in self._next:
-                self._next[partition] = await self._member.committed_offset(partition) if self._member else 0
+                self._next[partition] = await self._router.committed_offset(partition) if self._member else 0
             with self._router.rerouting(partition):
                 return await self._fetch_records(partition)
         except ClientError as error:
@@ -97,6 +103,7 @@ class SimKafkaConsumer:
         request = FetchRequest(
             max_wait_ms=FETCH_WAIT_MS,
             min_bytes=1,
+            isolation_level=READ_COMMITTED,
             topics=(FetchTopic(topic=self._setup.topic, partitions=(wanted,)),),
             rack_id=FOLLOWER_RACK if self._setup.kind == "kafka-follower" else "",
         )
@@ -105,11 +112,34 @@ class SimKafkaConsumer:
         (found,) = response.responses[0].partitions
         if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and node == leader:
             # As with auto.offset.reset=earliest. The checkers report the jump.
-            self._next[partition] = max(0, found.log_start_offset)
+            self._next[partition] = await self._earliest_offset(leader, partition)
         check(found.error_code, None, "Fetch")
         if found.preferred_read_replica >= 0:
             self._read_replicas[partition] = found.preferred_read_replica
-        records = [each for each in decode_batches(found.records or b"") if each.offset >= offset]
-        if records:
-            self._next[partition] = records[-1].offset + 1
+        records = [each for each in _committed_records(found) if each.offset >= offset]
+        if found.records:
+            self._next[partition] = end_offset(found.records)
         return [(partition, each.offset, as_text(each.value)) for each in records]
+
+    async def _earliest_offset(self, leader: int, partition: int) -> int:
+        wanted = list_offsets.ListOffsetsPartition(partition_index=partition, timestamp=EARLIEST)
+        topic = list_offsets.ListOffsetsTopic(name=self._setup.topic, partitions=(wanted,))
+        request = list_offsets.ListOffsetsRequest(replica_id=-1, isolation_level=READ_COMMITTED, topics=(topic,))
+        response = await self._router.pool.call(leader, request, list_offsets.ListOffsetsResponse, 6, TIMEOUT_S)
+        (listed,) = response.topics[0].partitions
+        check(listed.error_code, None, "ListOffsets")
+        return listed.offset
+
+
+def _committed_records(fetched: PartitionData) -> Iterator[Record]:
+    """Skip a producer's batches from the start of an aborted transaction to its marker, as Java's client does."""
+    upcoming = sorted(fetched.aborted_transactions or (), key=lambda aborted: -aborted.first_offset)
+    batches, aborted_producers = fetched.records or b"", set[int]()
+    for position, header in iter_headers(batches):
+        while upcoming and upcoming[-1].first_offset <= header.last_offset:
+            aborted_producers.add(upcoming.pop().producer_id)
+        if header.is_control:
+            if any(marker.key == ABORT_MARKER_KEY for marker in decode_batch(batches, position)):
+                aborted_producers.discard(header.producer_id)
+        elif not (header.is_transactional and header.producer_id in aborted_producers):
+            yield from decode_batch(batches, position)

@@ -13,7 +13,7 @@ from ottla.errors import ErrorCode
 from ottla.lab.outside.brokers import check
 from ottla.wire import consumer_protocol as protocol
 from ottla.wire.messages import consumer_group_heartbeat as kip848
-from ottla.wire.messages import offset_commit, offset_fetch
+from ottla.wire.messages import offset_commit
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
@@ -86,17 +86,6 @@ class SimGroupMember:
 
     async def _send_leave(self) -> None:
         raise NotImplementedError
-
-    async def committed_offset(self, partition: int) -> int:
-        """Return the offset at which the group continues."""
-        topic = offset_fetch.OffsetFetchRequestTopic(name=self._setup.topic, partition_indexes=(partition,))
-        request = offset_fetch.OffsetFetchRequest(group_id=self._setup.group, topics=(topic,))
-        with self._router.rerouting():
-            response = await self._router.ask_coordinator(request, offset_fetch.OffsetFetchResponse, 7)
-            check(response.error_code, None, "OffsetFetch")
-            (found,) = response.topics[0].partitions
-            check(found.error_code, None, "OffsetFetch")
-        return max(0, found.committed_offset)
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
         """Commit the next offsets to read, by partition."""

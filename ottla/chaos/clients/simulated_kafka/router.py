@@ -6,9 +6,10 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from ottla.chaos.clients.ports import ClientSetup
-from ottla.chaos.kafka_connections import KafkaConnectionPool
+from ottla.chaos.kafka_connections import GROUP_KEY, KafkaConnectionPool
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.lab.outside.brokers import check
+from ottla.wire.messages import offset_fetch
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
 from ottla.wire.schema import Request, Response
@@ -21,7 +22,9 @@ R = TypeVar("R", bound=Response)
 class KafkaRouter:
     """The connections and the metadata of one client. It sends each request once; all methods raise ClientError."""
 
-    def __init__(self, setup: ClientSetup) -> None:
+    def __init__(self, setup: ClientSetup, key_type: int = GROUP_KEY) -> None:
+        """key_type: whether `setup.group` is a group or a transactional id."""
+        self._key_type = key_type
         self._setup = setup
         self._rng = random.Random(setup.seed)
         self.pool = KafkaConnectionPool(setup.sockets)
@@ -38,10 +41,22 @@ class KafkaRouter:
     ) -> R:
         """Send a request to the coordinator of the client's group."""
         if self._coordinator is None:
-            found = await self.call_any(FindCoordinatorRequest(key=self._setup.group), FindCoordinatorResponse, 3)
+            lookup = FindCoordinatorRequest(key=self._setup.group, key_type=self._key_type)
+            found = await self.call_any(lookup, FindCoordinatorResponse, 3)
             check(found.error_code, found.error_message, "FindCoordinator")
             self._coordinator = found.node_id
         return await self.pool.call(self._coordinator, request, response, version, timeout_s)
+
+    async def committed_offset(self, partition: int) -> int:
+        """Return the offset at which the group continues."""
+        topic = offset_fetch.OffsetFetchRequestTopic(name=self._setup.topic, partition_indexes=(partition,))
+        request = offset_fetch.OffsetFetchRequest(group_id=self._setup.group, topics=(topic,), require_stable=True)
+        with self.rerouting():
+            response = await self.ask_coordinator(request, offset_fetch.OffsetFetchResponse, 7)
+            check(response.error_code, None, "OffsetFetch")
+            (found,) = response.topics[0].partitions
+            check(found.error_code, None, "OffsetFetch")
+        return max(0, found.committed_offset)
 
     async def leader(self, partition: int) -> tuple[int, int]:
         """Return the leader of a partition and its epoch."""
