@@ -9,6 +9,7 @@ from pathlib import Path
 import typer
 
 from ottla.cli import common
+from ottla.cli.kafka import transaction_json
 from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.kafka.metadata_json import entry, has_secrets
 from ottla.cli.kafka.options import IGNORED, Parser, last_word
@@ -40,6 +41,7 @@ def kafka_dump_log(context: typer.Context) -> None:
     made.add_argument("--deep-iteration", action="store_true", help="Print each record, not only batches.")
     made.add_argument("--skip-record-metadata", action="store_true")
     made.add_argument("--offsets-decoder", action="store_true", help="For __consumer_offsets.")
+    made.add_argument("--transaction-log-decoder", action="store_true", help="For __transaction_state.")
     made.add_argument("--cluster-metadata-decoder", action="store_true", help="For __cluster_metadata.")
     made.add_argument("--max-bytes", type=int, default=EVERYTHING, help="Of each .log file.")
     made.add_argument("--index-sanity-check", action="store_true")
@@ -76,7 +78,8 @@ class Dump:
 
     def __init__(self, asked: argparse.Namespace) -> None:
         self._asked = asked
-        self._with_data = asked.print_data_log or asked.offsets_decoder or asked.cluster_metadata_decoder
+        decoders = asked.offsets_decoder, asked.transaction_log_decoder, asked.cluster_metadata_decoder
+        self._with_data = asked.print_data_log or any(decoders)
         self._deep = asked.deep_iteration or self._with_data
         self._gaps: dict[Path, list[tuple[int, int]]] = {}
 
@@ -125,6 +128,8 @@ class Dump:
         key, value = _text(record.key), _text(record.value)
         if self._asked.offsets_decoder and record.key is not None:
             key, value = key_and_value(record.key, record.value) or (key, value)
+        if self._asked.transaction_log_decoder and record.key is not None:
+            key, value = transaction_json.key_and_value(record.key, record.value)
         if record.value and (self._asked.cluster_metadata_decoder or has_secrets(record.value)):
             value = entry(record.value)
         details += "" if key is None else f" key: {key}"

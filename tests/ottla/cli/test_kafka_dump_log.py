@@ -11,6 +11,7 @@ from ottla.cli.kafka.group_json import key_and_value
 from ottla.cli.main.program import app
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue, MemberMetadata
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, OffsetCommitValue, encode_key, encode_value
+from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState
 from ottla.kraft.metadata.records import Topic, encode
 from ottla.kraft.raft.messages import EntryKind
 from ottla.records.compression import Compression
@@ -152,3 +153,14 @@ def test_a_marker_shows_its_outcome_instead_of_key_and_value(tmp_path: Path, out
     path.write_bytes(Marker(ProducerIdAndEpoch(7, 1), outcome == "COMMIT", 4).batch(NOW_MS))
     dumped = CliRunner().invoke(app, ["kafka-dump-log", "--files", str(path), option]).stdout
     assert dumped.endswith(f"sequence: -1 headerKeys: [] endTxnMarker: {outcome} coordinatorEpoch: 4\n")
+
+
+def test_the_state_of_a_transactional_id_and_its_deletion(tmp_path: Path) -> None:
+    metadata = TransactionMetadata(ProducerIdAndEpoch(7, 1), 1000, TransactionState.ONGOING, (("fruit", 2),), 5, 6)
+    builder, path = BatchBuilder(), tmp_path / f"{0:020}.log"
+    for state in (metadata, None):
+        builder.append(NOW_MS, *TransactionRecord("shop", state).encoded())
+    path.write_bytes(builder.build())
+    ongoing, deleted = dumped(path, "--transaction-log-decoder", "--skip-record-metadata")[-2:]
+    assert '"transactionStatus":1,"transactionPartitions":[{"topic":"fruit","partitionIds":[2]}]' in ongoing
+    assert deleted == '| key: {"type":"0","data":{"transactionalId":"shop"}} payload: null'
