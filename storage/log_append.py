@@ -16,7 +16,11 @@ from ottla.records.transactions import Marker, ProducerIdAndEpoch, marker_at
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import TransactionalBatchError
 from ottla.storage.log_state import LogState
-from ottla.storage.producers.errors import InvalidProducerEpochError, TransactionCoordinatorFencedError
+from ottla.storage.producers.errors import (
+    InvalidProducerEpochError,
+    InvalidTransactionStateError,
+    TransactionCoordinatorFencedError,
+)
 from ottla.storage.producers.producer_state import WINDOW, BatchMetadata, ProducerStates
 from ottla.storage.segment import Placed
 from ottla.storage.validated_batches import ValidatedBatches, validate_batches
@@ -72,7 +76,9 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
     data, checked, _ = validate_batches(batches, log.config, now_ms)
     for _, header in checked:
         if producer is not None:
-            if not header.is_transactional or (header.producer_id, header.producer_epoch) != producer:
+            if not header.is_transactional:
+                raise InvalidTransactionStateError("a batch is not transactional: send it without a transactional id")
+            if (header.producer_id, header.producer_epoch) != producer:
                 raise InvalidRecordError(
                     "a request with a transactional id may only have transactional batches of one producer"
                 )

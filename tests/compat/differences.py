@@ -7,8 +7,8 @@ from tests.compat.oracle import recorded
 UNKNOWN = "UNKNOWN_TOPIC_OR_PARTITION"
 
 
-def _changed(scenario: str, *changes: tuple[int, Any]) -> Any:
-    """Return Kafka's recorded answer with the elements at some indexes replaced."""
+def _changed(scenario: str, *changes: tuple[int | str, Any]) -> Any:
+    """Return Kafka's recorded answer with the elements at some indexes or keys replaced."""
     answer = recorded()[scenario]
     for place, element in changes:
         answer[place] = element
@@ -75,4 +75,26 @@ DIFFERENCES: dict[str, tuple[Any, str]] = {
         "a wrong value is told as such",
     ),
     "elect leaders": (_changed("elect leaders", (4, ["INVALID_REQUEST", []])), "the whole request is refused"),
+    "transactions: EndTxn 5": (
+        _changed("transactions: EndTxn 5", ("opposite of abort", ["PRODUCER_FENCED", False, -1])),
+        "a commit that loses against the timeout looks the same, and must not get INVALID_TXN_STATE (KAFKA-20785)",
+    ),
+    **{
+        name: (
+            _changed(name, ("pending, all topics", ["NONE", [[0, -1, "", "UNSTABLE_OFFSET_COMMIT"]]])),
+            "Kafka leaves out a partition whose first offset is pending, although the client asks for stable offsets",
+        )
+        for name in (f"transactions: TxnOffsetCommit {version}" for version in range(6))
+    },
+    **{
+        name: (
+            _changed(
+                name,
+                ("abort", ["NONE", ["NONE", 2, 2, [], 2], [[2, 0, False, -1]]]),
+                *(("again", "INVALID_TXN_STATE"), ("an old coordinator", "NONE"), ("commit", "INVALID_REQUEST")),
+            ),
+            "only operators send it: they may abort an open transaction, but not commit one or fence its coordinator",
+        )
+        for name in ("transactions: WriteTxnMarkers 1", "transactions: WriteTxnMarkers 2")
+    },
 }

@@ -99,10 +99,10 @@ class Group:
 
         return closed_or(ask)
 
-    def fetch(self, topic: str, *partitions: int, everything: bool = False) -> Any:
+    def fetch(self, topic: str, *partitions: int, everything: bool = False, stable: bool = False) -> Any:
         topics = (OffsetFetchRequestTopics(name=topic, partition_indexes=partitions),)
         wanted = OffsetFetchRequestGroup(group_id=self.name, topics=None if everything else topics)
-        found = self.target.call(OffsetFetchRequest(groups=(wanted,)), 8, self.node).groups[0]
+        found = self.target.call(OffsetFetchRequest(groups=(wanted,), require_stable=stable), 8, self.node).groups[0]
         return [
             code(found.error_code),
             [

@@ -21,6 +21,7 @@ from tests.compat import (
     produce_scenarios,
     read_scenarios,
     throttle_scenarios,
+    transaction_scenarios,
 )
 from tests.compat.target import Target
 
@@ -33,6 +34,7 @@ SCENARIOS: Mapping[str, Callable[[Target], Any]] = {
     **admin_scenarios.SCENARIOS,
     **operator_scenarios.SCENARIOS,
     **throttle_scenarios.SCENARIOS,
+    **transaction_scenarios.SCENARIOS,
 }
 
 

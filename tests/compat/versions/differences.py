@@ -26,7 +26,6 @@ class Difference(NamedTuple):
 LENIENT = "Ottla serves a request that Kafka refuses, because its meaning is clear"
 OTHER_ERROR = "both refuse the request, with different codes"
 SHAPE = "both responses have no partition, but only one of them names the topic"
-TRANSACTIONS = "there are no transactions"
 DIFFERENCES = (
     Difference("LIST_OFFSETS .*: twice", "partitions.NONE", LENIENT),
     Difference("(INCREMENTAL_ALTER_CONFIGS resources|ALTER_CLIENT_QUOTAS entries): twice", r"\.NONE", LENIENT),
@@ -41,14 +40,18 @@ DIFFERENCES = (
     Difference("(OFFSET_DELETE group_id|CONSUMER_GROUP_DESCRIBE group_ids): empty", "GROUP_ID_NOT_FOUND", OTHER_ERROR),
     Difference("CONSUMER_GROUP_HEARTBEAT group_id: empty", "INVALID_GROUP_ID", OTHER_ERROR),
     Difference("ALTER_USER_SCRAM_CREDENTIALS deletions: twice", "DUPLICATE_RESOURCE", OTHER_ERROR),
-    Difference(r"(LIST_OFFSETS|OFFSET_COMMIT|DELETE_RECORDS) topics.partitions: no items", r"partitions=\[\]", SHAPE),
+    Difference(
+        r"(LIST_OFFSETS|(TXN_)?OFFSET_COMMIT|DELETE_RECORDS) topics.partitions: no items", r"partitions=\[\]", SHAPE
+    ),
     Difference("OFFSET_FETCH .*partition_indexes: no items", r"topics=\[\]", SHAPE),
     Difference("ELECT_LEADERS topic_partitions(: null|.partitions: no items)", r"results=\[\]", SHAPE),
     Difference("ALTER_PARTITION_REASSIGNMENTS topics.partitions: no items", r"responses=\[\]", SHAPE),
-    Difference("FETCH topics.topic: .*", "UNKNOWN_TOPIC_OR_PARTITION.*aborted_transactions=null", TRANSACTIONS),
-    Difference("INIT_PRODUCER_ID transactional_id: .*", "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", TRANSACTIONS),
-    Difference("DESCRIBE_TRANSACTIONS .*", "TRANSACTIONAL_ID_NOT_FOUND", TRANSACTIONS),
-    Difference("LIST_TRANSACTIONS state_filters: .*", "^NONE", TRANSACTIONS),
+    Difference("FETCH topics.topic: .*", "UNKNOWN_TOPIC.*aborted_transactions=null", "after an error, Kafka has []"),
+    Difference("WRITE_TXN_MARKERS markers.topics.*: no items", r"=\[\]", SHAPE),
+    Difference("WRITE_TXN_MARKERS .*", "INVALID_TXN_STATE", "there is no open transaction to abort"),
+    Difference("WRITE_TXN_MARKERS markers.transaction_result: .*", "INVALID_REQUEST", "only a coordinator commits"),
+    Difference("PRODUCE transactional_id: .*", "INVALID_TXN_STATE", "Kafka writes the batch outside the transaction"),
+    Difference(".*transactional_id(_pattern)?: longest", "INVALID_REQUEST|INVALID_REGULAR", "Ottla limits the length"),
     Difference("CREATE_ACLS creations.host: empty", "INVALID_REQUEST", "the rule could never match"),
     Difference("ALTER_CLIENT_QUOTAS entries.entity: twice", "INVALID_REQUEST", "Kafka ignores one of the two names"),
     Difference(

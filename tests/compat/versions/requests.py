@@ -14,13 +14,16 @@ TOPIC_RESOURCE, LITERAL, READ, ALLOW = 2, 3, 3, 3
 
 
 class Names(NamedTuple):
-    """What a request refers to. unused: a name that no topic, group or user has. member: one of `group`, or ""."""
+    """What a request refers to. unused: a name that no topic, group or user has. member: one of `group`, or "".
+    producer_id: that of the transactional id `unused`, for requests that need a transaction.
+    """
 
     topic: str
     topic_id: UUID
     group: str
     member: str
     unused: str
+    producer_id: int = -1
 
 
 class RawString(str):
@@ -65,7 +68,15 @@ def _values(key: int, names: Names) -> dict[str, Any]:
         "permission_type": ALLOW,
         "entity_type": "client-id",
     }
-    by_api: dict[int, dict[str, Any]] = {
+    return values | _values_by_api(names).get(key, {})
+
+
+def _values_by_api(names: Names) -> dict[int, dict[str, Any]]:
+    transaction = {"transactional_id": names.unused, "producer_id": names.producer_id, "generation_id": -1}
+    return {
+        **dict.fromkeys((ApiKey.ADD_OFFSETS_TO_TXN, ApiKey.END_TXN, ApiKey.TXN_OFFSET_COMMIT), transaction),
+        ApiKey.ADD_PARTITIONS_TO_TXN: {f"v3_and_below_{name}": value for name, value in transaction.items()},
+        ApiKey.INIT_PRODUCER_ID: {"transaction_timeout_ms": TIMEOUT_MS},
         ApiKey.PRODUCE: {"acks": -1, "records": batch()},
         ApiKey.FETCH: {"partition_max_bytes": 1000, "forgotten_topics_data": ()},
         ApiKey.LIST_OFFSETS: {"replica_id": -1, "timestamp": -1},
@@ -95,14 +106,13 @@ def _values(key: int, names: Names) -> dict[str, Any]:
         ApiKey.DESCRIBE_QUORUM: {"topic_name": "__cluster_metadata"},
         ApiKey.UNREGISTER_BROKER: {"broker_id": 77},
         ApiKey.DESCRIBE_TRANSACTIONS: {"transactional_ids": names.unused},
-        ApiKey.LIST_TRANSACTIONS: {"state_filters": "Ongoing", "producer_id_filters": 1},
+        ApiKey.LIST_TRANSACTIONS: {"state_filters": "PrepareEpochFence", "producer_id_filters": 10**9},
         ApiKey.CONSUMER_GROUP_HEARTBEAT: {
             "member_id": names.unused,
             "subscribed_topic_names": names.topic,
             "topic_partitions": (),
         },
     }
-    return values | by_api.get(key, {})
 
 
 def _fields(kind: type[KafkaMessage], version: int) -> Iterator[Field]:

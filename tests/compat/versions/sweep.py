@@ -20,10 +20,11 @@ from uuid import UUID
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 from ottla.wire.messages.create_topics import CreatableTopic, CreateTopicsRequest
-from ottla.wire.messages.init_producer_id import InitProducerIdRequest
 from ottla.wire.messages.list_offsets import ListOffsetsRequest
 from ottla.wire.schema import KafkaMessage, Request
+from tests.compat.group import Group
 from tests.compat.target import CLOSED, ClosedError, Target, code
+from tests.compat.transaction import Producer
 from tests.compat.versions.requests import Names, build, strings, variants
 from tests.timeouts import LIMIT_S
 from tests.wire.samples import messages
@@ -33,6 +34,7 @@ SETTINGS = {
     "auto.create.topics.enable": "false",
     "group.initial.rebalance.delay.ms": "0",
     "offsets.topic.num.partitions": "1",
+    "transaction.state.log.num.partitions": "1",
     "super.users": "User:ANONYMOUS",
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 }
@@ -41,6 +43,10 @@ NEED_A_MEMBER = (ApiKey.HEARTBEAT, ApiKey.LEAVE_GROUP, ApiKey.SYNC_GROUP)
 NEED_AN_OFFSET = (
     *(ApiKey.OFFSET_FETCH, ApiKey.OFFSET_DELETE),
     *(ApiKey.DESCRIBE_GROUPS, ApiKey.DELETE_GROUPS, ApiKey.CONSUMER_GROUP_DESCRIBE),
+)
+NEED_A_TRANSACTION = (
+    *(ApiKey.ADD_PARTITIONS_TO_TXN, ApiKey.ADD_OFFSETS_TO_TXN, ApiKey.TXN_OFFSET_COMMIT),
+    *(ApiKey.END_TXN, ApiKey.DESCRIBE_TRANSACTIONS),
 )
 CLIENT_ID = "client_id"
 NO_RESPONSE = "no response"
@@ -76,7 +82,7 @@ def ask(bootstrap: str, only: str = "", timeout_s: float = LIMIT_S) -> dict[Case
     target = Target(bootstrap, format(time.time_ns(), "x"), timeout_s)
     try:
         target.coordinator(target.name())
-        target.until(lambda: not target.call(InitProducerIdRequest(transactional_id=None), 0).error_code)
+        Producer(target)
         topic = _new_topic(target)
         return {case: _ask_case(target, case, *topic) for case in cases() if only in case.name}
     finally:
@@ -100,6 +106,10 @@ def _ask_case(target: Target, case: Case, topic: str, topic_id: UUID) -> str:
         names = names._replace(member=joined.member_id)
     elif case.key in NEED_AN_OFFSET:
         target.call(build(REQUESTS[ApiKey.OFFSET_COMMIT], ApiKey.OFFSET_COMMIT, 8, names), 8)
+    elif case.key in NEED_A_TRANSACTION:
+        producer = Producer(target)
+        producer.add_offsets(Group(target, names.group))
+        names = names._replace(unused=producer.name, producer_id=producer.id)
     request = build(REQUESTS[case.key], case.key, case.version, names, case.path, case.variant)
     client_id: bytes | None = b"oracle"
     if case.path == CLIENT_ID:
