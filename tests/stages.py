@@ -10,6 +10,7 @@ NIGHTLY = {
     "suites": r"compat/test_suites.py",
     "old-java-clients": r"compat/clients/test_old_clients.py::test_java_client",
     "old-clients": r"compat/clients/test_old_clients.py",
+    "exactly-once": r"compat/clients/test_exactly_once.py",
     "kafka-clients": r"compat/clients/",
     "grpc-languages": r"compat/messaging/test_grpc_page.py",
     "grpc-clients": r"compat/(messaging|proxies)/",

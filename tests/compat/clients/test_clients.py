@@ -26,7 +26,7 @@ FRAMEWORKS = {
         "group: shares and rebalances",
         "commit: goes on after the last ack",
     ],
-    "quix": ["a pipeline from topic to topic", "state: kept in a changelog, and recovered from it"],
+    "quix": ["a pipeline from topic to topic", "state: kept in a changelog, and recovered from it", "exactly-once"],
     "streams": ["a word count, and its store recovered from the changelog"],
 }
 

@@ -28,7 +28,7 @@ PYTHON = {
     "aiokafka==0.10.0": ("aio", ["delete records"]),
     "kafka-python==2.0.2": (
         "kafka_python_2",
-        ["idempotent producer", "commit: sync, async, given", "list offsets", "delete records"],
+        ["idempotent producer", "transactions", "commit: sync, async, given", "list offsets", "delete records"],
     ),
 }
 """For each release: its program, and the checks for which it has no API."""
@@ -62,7 +62,7 @@ def passed_checks(command: list[str], nodes: Cluster, folder: Path) -> list[str]
 def test_java_client(version: str, cluster: Cluster, tmp_path: Path) -> None:
     command = java_with(tmp_path, f"org.apache.kafka:kafka-clients:{version}", NO_LOGGING)
     passed = passed_checks([*command, str(HERE / "old" / "OldClient.java"), cluster.bootstrap], cluster, tmp_path)
-    assert passed == BASICS
+    assert passed == [*BASICS, "transactions"]
 
 
 @pytest.mark.needs("java")
@@ -104,7 +104,7 @@ def test_spring_boot(cluster: Cluster, tmp_path: Path) -> None:
     source = HERE / "old" / "SpringApplicationCheck.java"
     subprocess.run([tool("javac"), "-cp", jars, "-d", tmp_path, source], check=True, timeout=BUILD_S)
     passed = passed_checks([*command, f"{jars}:{tmp_path}", source.stem, cluster.bootstrap], cluster, tmp_path)
-    assert passed == ["KafkaTemplate", "KafkaListener"]
+    assert passed == ["KafkaTemplate", "KafkaListener", "executeInTransaction"]
 
 
 @pytest.mark.parametrize("release", PYTHON)

@@ -43,7 +43,7 @@ def test_the_compose_file_of_the_page_serves_kafka_clients(tmp_path: Path) -> No
         assert b"moved" in compose("exec", "-T", "kafka-1", "ottla", "topics", "list")
         compose("exec", "-T", "kafka-1", "ottla-ready")
         logs = compose("logs")
-        assert logs.count(b"transaction.state.log.min.isr") == 3
+        assert logs.count(b"share.coordinator.state.topic.min.isr") == 3
         assert b"other users can read" not in logs
     finally:
         compose("down", "-v")

@@ -69,6 +69,7 @@ public class Program {
                 things.put("produce and consume: " + codec, () -> program.codec(codec));
             }
             things.put("idempotent producer", program::idempotent);
+            things.put("transactions", program::transactions);
             things.put("group: shares and rebalances", program::group);
             things.put("commit: sync, async, given", program::commit);
             things.put("seek by timestamp", program::byTimestamp);
@@ -209,6 +210,32 @@ public class Program {
         var topic = topic(codec, 1);
         send(records(topic, 200, 1), Map.of("compression.type", codec, "linger.ms", 20));
         same(codec, texts(readTopic(topic, 200)), sent(topic, 200));
+    }
+
+    // The offsets are those of a member of the KIP-848 protocol. OldClient.java has a classic group.
+    void transactions() throws Exception {
+        var topic = topic("transactions", 1);
+        var partition = new TopicPartition(topic, 0);
+        try (var producer = producer(Map.of("transactional.id", topic));
+             var consumer = consumer(topic, Map.of("isolation.level", "read_committed", "group.protocol", "consumer"))) {
+            producer.initTransactions();
+            consumer.subscribe(List.of(topic));
+            for (int number = 0; number < 5; number++) {
+                producer.beginTransaction();
+                get(producer.send(records(topic, 5, 1).get(number)));
+                if (number > 0) {
+                    var offsets = Map.of(partition, new OffsetAndMetadata(number));
+                    producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
+                }
+                if (number % 2 == 0) {
+                    producer.commitTransaction();
+                    same("committed", texts(read(consumer, 1)), List.of(sent(topic, 5).get(number)));
+                } else {
+                    producer.abortTransaction();
+                }
+            }
+            same("offset", consumer.committed(Set.of(partition)).get(partition).offset(), 4L);
+        }
     }
 
     void idempotent() throws Exception {

@@ -15,6 +15,7 @@ export const FAILOVER = 3000;
 const CODECS = ["none", "gzip", "snappy", "lz4", "zstd"];
 const THINGS = {
   "idempotent producer": "idempotent",
+  "transactions": "transactions",
   "group: shares and rebalances": "group",
   "commit: sync, async, given": "commit",
   "seek by timestamp": "byTimestamp",

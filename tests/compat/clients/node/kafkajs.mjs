@@ -111,6 +111,23 @@ class Program {
     assert.deepEqual((await this.readTopic(topic, 500)).map(seen), all.map(seen));
   }
 
+  async transactions() {
+    const topic = await this.topic("transactions");
+    const producer = this.kafka.producer({ transactionalId: topic, idempotent: true, maxInFlightRequests: 1 });
+    await producer.connect();
+    for (const [number, message] of records(4).entries()) {
+      const transaction = await producer.transaction();
+      await transaction.send({ topic, messages: [message] });
+      const topics = [{ topic, partitions: [{ partition: 0, offset: `${number}` }] }];
+      await transaction.sendOffsets({ consumerGroupId: topic, topics });
+      await (number % 2 ? transaction.abort() : transaction.commit());
+    }
+    await producer.disconnect();
+    assert.deepEqual((await this.readTopic(topic, 2)).map(seen), [records()[0], records()[2]].map(seen));
+    const [{ partitions }] = await this.admin.fetchOffsets({ groupId: topic, topics: [topic] });
+    assert.equal(partitions[0].offset, "2");
+  }
+
   async group() {
     const topic = await this.topic("shared", PARTITIONS);
     await this.send(topic, records());

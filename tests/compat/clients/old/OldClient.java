@@ -14,6 +14,7 @@ import org.apache.kafka.clients.admin.NewPartitions;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.clients.producer.RecordMetadata;
@@ -43,6 +44,8 @@ public class OldClient {
             System.out.println("PASS consume in a group");
             administer(admin);
             System.out.println("PASS administer");
+            transactions(admin);
+            System.out.println("PASS transactions");
         }
     }
 
@@ -119,6 +122,46 @@ public class OldClient {
                 same(consumer.offsetsForTimes(Map.of(PARTITION, FIRST_MS + 30)).get(PARTITION).offset(), 30L);
                 same(admin.describeConsumerGroups(List.of(GROUP)).all().get().get(GROUP).members().size(), 1);
             }
+        }
+    }
+
+    // Every second transaction aborts, so the partition ends with an aborted record and its marker.
+    static void transactions(AdminClient admin) throws Exception {
+        var name = TOPIC + "-transactions";
+        var partition = new TopicPartition(name, 0);
+        admin.createTopics(List.of(new NewTopic(name, 1, (short) 3))).all().get();
+        var settings = settings(Map.of(
+            "transactional.id", name, "group.id", name, "isolation.level", "read_committed", "enable.auto.commit", false));
+        try (var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer());
+             var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
+            // Releases before 2.5 take only a group's id, and releases since 4.0 only its metadata.
+            Object group;
+            try {
+                group = KafkaConsumer.class.getMethod("groupMetadata").invoke(consumer);
+            } catch (NoSuchMethodException error) {
+                group = name;
+            }
+            var sendOffsets = KafkaProducer.class.getMethod("sendOffsetsToTransaction", Map.class, group.getClass());
+            producer.initTransactions();
+            for (int number = 0; number < 4; number++) {
+                producer.beginTransaction();
+                producer.send(new ProducerRecord<>(name, "" + number)).get();
+                sendOffsets.invoke(producer, Map.of(partition, new OffsetAndMetadata(number)), group);
+                if (number % 2 == 0) {
+                    producer.commitTransaction();
+                } else {
+                    producer.abortTransaction();
+                }
+            }
+            var received = new ArrayList<String>();
+            consumer.assign(List.of(partition));
+            consumer.seek(partition, 0);
+            waitFor("the end of the partition", () -> {
+                consumer.poll(Duration.ofMillis(100)).forEach(record -> received.add(record.value()));
+                return consumer.position(partition) == 8;
+            });
+            same(received, List.of("0", "2"));
+            same(admin.listConsumerGroupOffsets(name).partitionsToOffsetAndMetadata().get().get(partition).offset(), 2L);
         }
     }
 

@@ -12,6 +12,7 @@ from aiokafka.errors import MessageSizeTooLargeError
 
 from tests.compat.clients.python.checks import (
     BIG,
+    COMMITS,
     FIRST_MS,
     LIMIT_S,
     PARTITIONS,
@@ -101,6 +102,22 @@ class Program:
         await self.send(topic, records(500), enable_idempotence=True, max_batch_size=1000)
         found = [each.value for each in await self.read_topic(topic, 500)]
         same(found, [each.value for each in records(500)])
+
+    async def transactions(self) -> None:
+        topic = await self.topic("transactions")
+        partition, values = TopicPartition(topic, 0), []
+        async with self.producer(transactional_id=topic) as producer:
+            for number, commits in enumerate(COMMITS):
+                await producer.begin_transaction()
+                await producer.send_and_wait(topic, b"%d" % number)
+                await producer.send_offsets_to_transaction({partition: number}, topic)
+                await (producer.commit_transaction if commits else producer.abort_transaction)()
+        async with self.consumer(group=topic, isolation_level="read_committed") as consumer, asyncio.timeout(LIMIT_S):
+            consumer.assign([partition])
+            consumer.seek(partition, 0)
+            while await consumer.position(partition) < 8:
+                values += [record.value for record in (await consumer.getmany(timeout_ms=100)).get(partition, ())]
+            same((values, await consumer.committed(partition)), ([b"0", b"2"], 2))
 
     async def group(self) -> None:
         topic = await self.topic("shared", PARTITIONS)

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 CODECS = ("none", "gzip", "snappy", "lz4", "zstd")
 THINGS = {
     "idempotent producer": "idempotent",
+    "transactions": "transactions",
     "group: shares and rebalances": "group",
     "commit: sync, async, given": "commit",
     "seek by timestamp": "by_timestamp",
@@ -31,6 +32,10 @@ TOO_BIG = 1_200_000
 # Long ago, so that a timestamp that the client or broker has replaced stands out. Records are a second apart.
 FIRST_MS = 1_600_000_000_000
 STEP_MS = 1_000
+COMMITS = (True, False, True, False)
+"""The outcomes of four transactions. Each has its number as a record and as a group's offset. A reader must get 0 and
+2, and then pass the aborted record and its marker, to offset 8.
+"""
 
 
 class Sent(NamedTuple):

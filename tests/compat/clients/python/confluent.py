@@ -18,6 +18,7 @@ from confluent_kafka.cimpl import NewTopic
 
 from tests.compat.clients.python.checks import (
     BIG,
+    COMMITS,
     FIRST_MS,
     LIMIT_S,
     PARTITIONS,
@@ -108,6 +109,30 @@ class Program:
         self.send(topic, records(500), {"enable.idempotence": True, "batch.num.messages": 10})
         found = [each.value() for each in self.read_topic(topic, 500)]
         same(found, [each.value for each in records(500)])
+
+    def transactions(self) -> None:
+        topic = self.topic("transactions")
+        consumer = self.consumer(topic, **{"isolation.level": "read_committed", "enable.partition.eof": True})
+        producer = Producer(self.base | {"transactional.id": topic})
+        producer.init_transactions(LIMIT_S)
+        # Otherwise the first record waits for librdkafka's next scan of its topics.
+        producer.list_topics(topic, LIMIT_S)
+        for number, commits in enumerate(COMMITS):
+            producer.begin_transaction()
+            producer.produce(topic, b"%d" % number)
+            producer.flush(LIMIT_S)
+            offsets = [TopicPartition(topic, 0, number)]
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata(), LIMIT_S)
+            (producer.commit_transaction if commits else producer.abort_transaction)(LIMIT_S)
+        consumer.assign([TopicPartition(topic, 0, 0)])
+        messages: list[Message] = []
+        deadline_s = time.monotonic() + LIMIT_S
+        while not messages or messages[-1].offset() != 8:
+            until(deadline_s, "the end of the partition")
+            messages += consumer.consume(1, 0.1)
+        same([message.value() for message in messages if not message.error()], [b"0", b"2"])
+        same(consumer.committed([TopicPartition(topic, 0)], LIMIT_S)[0].offset, 2)
+        consumer.close()
 
     def group(self) -> None:
         topic = self.topic("shared", PARTITIONS)

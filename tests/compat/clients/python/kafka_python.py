@@ -11,6 +11,7 @@ from kafka.errors import MessageSizeTooLargeError
 
 from tests.compat.clients.python.checks import (
     BIG,
+    COMMITS,
     FIRST_MS,
     LIMIT_S,
     PARTITIONS,
@@ -102,6 +103,27 @@ class Program:
         self.send(topic, records(500), enable_idempotence=True, batch_size=1000)
         found = [each.value for each in self.read_topic(topic, 500)]
         same(found, [each.value for each in records(500)])
+
+    def transactions(self) -> None:
+        topic = self.topic("transactions")
+        partition, values = TopicPartition(topic, 0), []
+        producer = KafkaProducer(bootstrap_servers=self.bootstrap, transactional_id=topic)
+        producer.init_transactions()
+        for number, commits in enumerate(COMMITS):
+            producer.begin_transaction()
+            producer.send(topic, b"%d" % number).get(LIMIT_S)
+            producer.send_offsets_to_transaction({partition: OffsetAndMetadata(number, "", -1)}, topic)
+            (producer.commit_transaction if commits else producer.abort_transaction)()
+        producer.close()
+        consumer = self.consumer(topic, isolation_level="read_committed")
+        consumer.assign([partition])
+        consumer.seek(partition, 0)
+        deadline_s = time.monotonic() + LIMIT_S
+        while consumer.position(partition) < 8:
+            until(deadline_s, "the end of the partition")
+            values += [record.value for record in consumer.poll(1000).get(partition, ())]
+        same((values, consumer.committed(partition)), ([b"0", b"2"], 2))
+        consumer.close()
 
     def group(self) -> None:
         """Joining blocks a consumer of kafka-python, so each member has a thread."""

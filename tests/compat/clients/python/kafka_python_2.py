@@ -9,7 +9,7 @@ from tests.compat.clients.python import kafka_python
 from tests.compat.clients.python.checks import CODECS, THINGS, records, run, same
 from tests.compat.clients.python.kafka_python import wait
 
-MISSING = ("idempotent producer", "commit: sync, async, given", "list offsets", "delete records")
+MISSING = ("idempotent producer", "transactions", "commit: sync, async, given", "list offsets", "delete records")
 """Checks that need an API of later versions."""
 
 

@@ -1,7 +1,9 @@
 """Tests Quix Streams against any cluster, in its own environment: `python -m ...python.quix BOOTSTRAP`."""
 
+import itertools
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +17,14 @@ USERS = 10
 COUNT = 500
 
 
+def count(_value: Any, state: Any) -> dict[str, int]:
+    seen = state.get("count", 0) + 1
+    state.set("count", seen)
+    return {"count": seen}
+
+
 class Program:
-    """The checks, one per method. Exactly-once is left out: it needs transactions."""
+    """The checks, one per method."""
 
     def __init__(self, bootstrap: str) -> None:
         self.bootstrap = bootstrap
@@ -26,16 +34,17 @@ class Program:
         return {
             "a pipeline from topic to topic": self.pipeline,
             "state: kept in a changelog, and recovered from it": self.state,
+            "exactly-once": self.exactly_once,
         }
 
-    def application(self, group: str, folder: str) -> Application:
+    def application(self, group: str, folder: str, **settings: Any) -> Application:
         return Application(
             self.bootstrap,
             consumer_group=f"{self.run}-{group}",
             auto_offset_reset="earliest",
             state_dir=folder,
             loglevel="ERROR",
-            commit_interval=0.5,
+            **{"commit_interval": 0.5, **settings},
         )
 
     def topic(self, app: Application, name: str) -> Any:
@@ -71,11 +80,6 @@ class Program:
                 found = app.run(count=len(numbers), timeout=LIMIT_S)
                 return sorted(each["count"] for each in found)
 
-        def count(_value: Any, state: Any) -> dict[str, int]:
-            seen = state.get("count", 0) + 1
-            state.set("count", seen)
-            return {"count": seen}
-
         each = COUNT // USERS
         same(counted("counts", range(COUNT)), sorted([*range(1, each + 1)] * USERS))
         expected = sorted([*range(each + 1, 2 * each + 1)] * USERS)
@@ -83,6 +87,30 @@ class Program:
         admin = AdminClient({"bootstrap.servers": self.bootstrap})
         changelog = f"changelog__{self.run}-state--{self.run}-counts--default"
         same(changelog in admin.list_topics(timeout=LIMIT_S).topics, True, changelog)
+
+    def exactly_once(self) -> None:
+        """The first run fails inside its second transaction, and loses its state directory."""
+        settings = {"processing_guarantee": "exactly-once", "commit_every": 100, "commit_interval": LIMIT_S}
+        processed = itertools.count(1)
+
+        def fail_once(_value: Any) -> None:
+            if next(processed) == 150:
+                # The aborted records must be in the log.
+                app._producer.flush()
+                raise InterruptedError
+
+        for is_first in (True, False):
+            with tempfile.TemporaryDirectory() as folder, suppress(InterruptedError):
+                app = self.application("once", folder, **settings)
+                source, sink = self.topic(app, "once-in"), self.topic(app, "once-out")
+                self.fill(app, source, range(COUNT if is_first else 0))
+                app.dataframe(source).apply(count, stateful=True).to_topic(sink).update(fail_once)
+                app.run(count=COUNT - 100, timeout=LIMIT_S)
+        with tempfile.TemporaryDirectory() as folder:
+            reader = self.application("once-reader", folder)
+            reader.dataframe(self.topic(reader, "once-out"))
+            counts = [value["count"] for value in reader.run(count=COUNT, timeout=LIMIT_S)]
+        same(sorted(counts), sorted([*range(1, COUNT // USERS + 1)] * USERS))
 
     def failover(self) -> None:
         with tempfile.TemporaryDirectory() as folder:

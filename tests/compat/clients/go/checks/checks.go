@@ -40,6 +40,7 @@ type Sent struct {
 type Program interface {
 	Codec(codec string) error
 	Idempotent() error
+	Transactions() error
 	Group() error
 	Commit() error
 	ByTimestamp() error
@@ -70,6 +71,11 @@ func Records(count int) []Sent {
 		made = append(made, sent)
 	}
 	return made
+}
+
+// Committed returns what a reader gets if each of Records(4) has a transaction, and every second one aborts.
+func Committed() []Sent {
+	return []Sent{Records(4)[0], Records(4)[2]}
 }
 
 // Same returns nil if both values print the same, and otherwise an error that shows both, truncated.
@@ -150,6 +156,7 @@ func Run(program func(bootstrap []string) (Program, error)) {
 			look("produce and consume: "+codec, func() error { return made.Codec(codec) })
 		}
 		look("idempotent producer", made.Idempotent)
+		look("transactions", made.Transactions)
 		look("group: shares and rebalances", made.Group)
 		look("commit: sync, async, given", made.Commit)
 		look("seek by timestamp", made.ByTimestamp)

@@ -53,19 +53,23 @@ func (p *program) with(use func(context.Context, *kgo.Client) error, options ...
 	return use(ctx, client)
 }
 
+func toRecords(topic string, what []checks.Sent) []*kgo.Record {
+	var all []*kgo.Record
+	for _, each := range what {
+		record := &kgo.Record{
+			Topic: topic, Key: each.Key, Value: each.Value, Timestamp: time.UnixMilli(each.Ms),
+		}
+		for _, header := range each.Headers {
+			record.Headers = append(record.Headers, kgo.RecordHeader{Key: header.Name, Value: header.Value})
+		}
+		all = append(all, record)
+	}
+	return all
+}
+
 func (p *program) send(topic string, what []checks.Sent, options ...kgo.Opt) error {
 	return p.with(func(ctx context.Context, client *kgo.Client) error {
-		var all []*kgo.Record
-		for _, each := range what {
-			record := &kgo.Record{
-				Topic: topic, Key: each.Key, Value: each.Value, Timestamp: time.UnixMilli(each.Ms),
-			}
-			for _, header := range each.Headers {
-				record.Headers = append(record.Headers, kgo.RecordHeader{Key: header.Name, Value: header.Value})
-			}
-			all = append(all, record)
-		}
-		return client.ProduceSync(ctx, all...).FirstErr()
+		return client.ProduceSync(ctx, toRecords(topic, what)...).FirstErr()
 	}, options...)
 }
 
@@ -137,6 +141,27 @@ func (p *program) Idempotent() error {
 	}
 	found, err := p.readTopic(topic, 500)
 	return errors.Join(err, checks.SameRecords(sent(found), checks.Records(500)))
+}
+
+func (p *program) Transactions() error {
+	topic, err := p.topic("transactions", 1)
+	if err != nil {
+		return err
+	}
+	return p.with(func(ctx context.Context, client *kgo.Client) error {
+		for number, record := range toRecords(topic, checks.Records(4)) {
+			err := errors.Join(client.BeginTransaction(), client.ProduceSync(ctx, record).FirstErr(),
+				client.EndTransaction(ctx, number%2 == 0))
+			if err != nil {
+				return err
+			}
+		}
+		// Two records and four markers.
+		records, err := read(ctx, client, 6)
+		records = slices.DeleteFunc(records, func(record *kgo.Record) bool { return record.Attrs.IsControl() })
+		return errors.Join(err, checks.SameRecords(sent(records), checks.Committed()))
+	}, kgo.TransactionalID(topic), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.KeepControlRecords())
 }
 
 // member is a consumer group member and the number of partitions it currently owns.

@@ -35,6 +35,7 @@ func settings(changes ...func(*sarama.Config)) *sarama.Config {
 	made := sarama.NewConfig()
 	made.Producer.Return.Successes = true
 	made.Producer.RequiredAcks = sarama.WaitForAll
+	made.Consumer.IsolationLevel = sarama.ReadCommitted
 	made.Consumer.Offsets.Initial = sarama.OffsetOldest
 	made.Consumer.Offsets.AutoCommit.Enable = false
 	for _, change := range changes {
@@ -58,6 +59,10 @@ func (p *program) send(topic string, what []checks.Sent, changes ...func(*sarama
 	if err != nil {
 		return err
 	}
+	return errors.Join(producer.SendMessages(toMessages(topic, what)), producer.Close())
+}
+
+func toMessages(topic string, what []checks.Sent) []*sarama.ProducerMessage {
 	var all []*sarama.ProducerMessage
 	for _, each := range what {
 		message := &sarama.ProducerMessage{
@@ -72,7 +77,7 @@ func (p *program) send(topic string, what []checks.Sent, changes ...func(*sarama
 		}
 		all = append(all, message)
 	}
-	return errors.Join(producer.SendMessages(all), producer.Close())
+	return all
 }
 
 func (p *program) filled(name string) (string, error) {
@@ -149,6 +154,29 @@ func (p *program) Idempotent() error {
 	}
 	found, err := p.read(topic, sarama.OffsetOldest, 500)
 	return errors.Join(err, checks.SameRecords(sent(found), checks.Records(500)))
+}
+
+func (p *program) Transactions() error {
+	topic, err := p.topic("transactions", 1)
+	if err != nil {
+		return err
+	}
+	transactional := func(config *sarama.Config) { config.Producer.Transaction.ID = topic }
+	producer, err := sarama.NewSyncProducer(p.bootstrap, settings(idempotent, transactional))
+	if err != nil {
+		return err
+	}
+	defer producer.Close()
+	for number, message := range toMessages(topic, checks.Records(4)) {
+		end := []func() error{producer.CommitTxn, producer.AbortTxn}[number%2]
+		err := errors.Join(producer.BeginTxn(), producer.SendMessages([]*sarama.ProducerMessage{message}),
+			producer.AddMessageToTxn(&sarama.ConsumerMessage{Topic: topic, Offset: int64(number)}, topic, nil), end())
+		if err != nil {
+			return err
+		}
+	}
+	messages, err := p.read(topic, sarama.OffsetOldest, 2)
+	return errors.Join(err, checks.SameRecords(sent(messages), checks.Committed()))
 }
 
 // member consumes in a group until it is told to leave. `work` is called with the session and each record.
