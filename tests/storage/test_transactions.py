@@ -169,6 +169,9 @@ def test_readers_get_the_committed_records_whatever_happens_to_the_log(seed: int
 def test_compaction_removes_aborted_records_and_later_the_markers_that_all_replicas_have(all_in_sync: bool) -> None:
     async def run() -> list[int]:
         log = new_log()
+        # The first marker is then in another segment than its record.
+        for key in (b"w", b"x", b"y", b"z"):
+            write(log, -1, key)
         for commit in (True, False, False):
             write(log, 1)
             end(log, 1, commit=commit)
@@ -181,12 +184,12 @@ def test_compaction_removes_aborted_records_and_later_the_markers_that_all_repli
             )
         return [
             header.base_offset
-            for _, batches in reads(log, 6)
+            for _, batches in reads(log, 10)
             for _, header in iter_headers(batches)
             if header.records_count
         ]
 
-    assert simulate(run()) == ([0, 1, 5] if all_in_sync else [0, 1, 3, 5])
+    assert simulate(run())[4:] == ([4, 5, 9] if all_in_sync else [4, 5, 7, 9])
 
 
 def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark() -> None:
