@@ -11,11 +11,13 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 from subprocess import PIPE
+from typing import Any
 
 import pytest
+from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaException, Producer, TopicPartition
 
 from ottla import Admin
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
@@ -111,12 +113,27 @@ async def _create_topics(bootstrap: str, *names: str) -> None:
             await admin.create_topic(name, partitions=PARTITIONS)
 
 
+def _transact(cluster: LocalCluster) -> None:
+    """Abort one record and commit another, and read only the second. Raises KafkaException."""
+    settings: dict[str, Any] = {"bootstrap.servers": ",".join(node.kafka for node in cluster.nodes), "log_level": 0}
+    producer = Producer(settings | {"transactional.id": "upgrade"})
+    producer.init_transactions(LIMIT_S)
+    for value, end in ((b"aborted", producer.abort_transaction), (b"committed", producer.commit_transaction)):
+        producer.begin_transaction()
+        producer.produce("transactions", value, partition=0)
+        producer.flush(LIMIT_S)
+        end(LIMIT_S)
+    with closing(Consumer(settings | {"group.id": "upgrade", "isolation.level": "read_committed"})) as consumer:
+        consumer.assign([TopicPartition("transactions", 0, OFFSET_BEGINNING)])
+        assert [message.value() for message in consumer.consume(1, LIMIT_S)] == [b"committed"]
+
+
 def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nodes: MixedNodes) -> None:
     cluster, programs, sent = nodes.cluster, {"old-sdk": old, "new-sdk": CURRENT}, dict[str, int]()
     for node_id in (1, 2, 3):
         nodes.start(node_id, old)
     nodes.wait_until_healthy()
-    asyncio.run(_create_topics(cluster.bootstrap, *programs))
+    asyncio.run(_create_topics(cluster.bootstrap, "transactions", *programs))
     with ExitStack() as stack:
         loads = {}
         for topic, program in programs.items():
@@ -131,10 +148,15 @@ def test_upgrade_rollback_upgrade_and_raise_level_lose_nothing(old: Program, nod
             nodes.replace(third, previous, crashes=True)
             nodes.replace(second, program, crashes=True)
             nodes.replace(third, program)
+            # A refused transaction must leave nothing that prevents the rollback.
+            if program is CURRENT:
+                with pytest.raises(KafkaException, match="ottla cluster raise-level"):
+                    _transact(cluster)
         assert f"ottla cluster raise-level {LATEST_METADATA_LEVEL}" in command(cluster, "cluster describe")
         command(cluster, f"cluster raise-level {LATEST_METADATA_LEVEL}")
         nodes.replace(1, CURRENT, crashes=True)
         assert "raise-level" not in command(cluster, "cluster describe")
+        _transact(cluster)
         for topic, load in loads.items():
             sent[topic] = int(load.communicate(timeout=LIMIT_S)[0])
     nodes.stop()
