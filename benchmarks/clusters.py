@@ -34,7 +34,7 @@ from ottla.local.ports import free_base_port
 from ottla.local.security_files import random_password
 
 KAFKA_POM = Path(__file__).with_name("pom.xml")
-"""Names Apache Kafka's broker and its command line tools."""
+"""Names Apache Kafka's broker, its command line tools and Kafka Streams."""
 JVM_OPTIONS = ("-Xms256m", "-Xmx1g", "-XX:+UseG1GC", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn")
 KAFKA_CLUSTER_ID = "b3R0bGEtYmVuY2htYXJrcw"
 USER = "bench"

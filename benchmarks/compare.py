@@ -38,7 +38,7 @@ def measure(folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, se
     results = Results([], [{} for _ in range(pairs)], [{} for _ in range(pairs)])
     with ExitStack() as running:
         for pair in range(pairs):
-            _progress(f"start-up {pair + 1} of {pairs}")
+            progress(f"start-up {pair + 1} of {pairs}")
             running.close()
             ottla = running.enter_context(closing(ottla_cluster(folder / f"ottla{pair}", REPLICAS, secure=secure)))
             kafka = kafka_cluster(java, folder / f"kafka{pair}", REPLICAS, secure=secure)
@@ -47,16 +47,16 @@ def measure(folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, se
             results.ottla[pair] |= measure_start(ottla)
             results.kafka[pair] |= measure_start(kafka)
         for number in range(warm_up_rounds):
-            _progress(f"Kafka's warm-up round {number + 1} of {warm_up_rounds}")
+            progress(f"Kafka's warm-up round {number + 1} of {warm_up_rounds}")
             results.kafka_warm_up.append(measure_round(kafka, seconds))
-        _progress("Ottla's warm-up round")
+        progress("Ottla's warm-up round")
         measure_round(ottla, seconds / 5)
         for pair in range(pairs):
-            _progress(f"pair {pair + 1} of {pairs}")
+            progress(f"pair {pair + 1} of {pairs}")
             for cluster, rounds in ((kafka, results.kafka), (ottla, results.ottla)):
                 time.sleep(SETTLE_S)
                 rounds[pair] |= measure_round(cluster, seconds)
-        _progress("failovers")
+        progress("failovers")
         time.sleep(SETTLE_S)
         for cluster, rounds in ((ottla, results.ottla), (kafka, results.kafka)):
             for figures in rounds:
@@ -71,14 +71,15 @@ def markdown(results: Results) -> str:
         kafka, ottla = ([figures[name] for figures in rounds] for rounds in (results.kafka, results.ottla))
         # A very short load can use less than one tick of the processor's clock.
         ratios = [ours / theirs for theirs, ours in zip(kafka, ottla, strict=True) if theirs]
-        lines.append(f"| {name} | {_summary(kafka)} | {_summary(ottla)} | {_summary(ratios)} |")
+        lines.append(f"| {name} | {summary(kafka)} | {summary(ottla)} | {summary(ratios)} |")
     if results.kafka_warm_up:
         series = ", ".join(_rounded(figures[WARM_UP_FIGURE]) for figures in results.kafka_warm_up)
         lines += ["", f"In its warm-up rounds, Kafka's CPU time per million records of 1 KB was {series} s."]
     return "\n".join(lines)
 
 
-def _summary(values: Sequence[float]) -> str:
+def summary(values: Sequence[float]) -> str:
+    """Return the median and the range."""
     if not values:
         return ""
     return f"{_rounded(statistics.median(values))} ({_rounded(min(values))} to {_rounded(max(values))})"
@@ -89,7 +90,8 @@ def _rounded(value: float) -> str:
     return f"{float(f'{value:.3g}'):,.10g}"
 
 
-def _progress(step: str) -> None:
+def progress(step: str) -> None:
+    """Print a step with the time, apart from the results."""
     print(time.strftime("%H:%M:%S"), step, file=sys.stderr, flush=True)
 
 

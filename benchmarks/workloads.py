@@ -89,7 +89,7 @@ def measure_start(cluster: ProcessCluster) -> Figures:
     """Start a new cluster, and time it until it acknowledges a record."""
     began_s = time.perf_counter()
     cluster.start()
-    producer = SteadyProducer(cluster, _create_topic(AdminClient(cluster.client_settings), 1), {})
+    producer = SteadyProducer(cluster, create_topic(AdminClient(cluster.client_settings), 1), {})
     return {"start of three nodes until the first acknowledgement, s": producer.acks[0].acked_s - began_s}
 
 
@@ -97,17 +97,17 @@ def measure_round(cluster: ProcessCluster, seconds: float) -> Figures:
     """Run each load for some seconds on a new topic, and delete the topics."""
     admin, figures, topics = AdminClient(cluster.client_settings), {}, []
     for name, size in SIZES.items():
-        topics.append(_create_topic(admin, PARTITIONS))
+        topics.append(create_topic(admin, PARTITIONS))
         produced = _produce(cluster, topics[-1], size, seconds, BATCHED)
         figures[f"produce {name}, records/s"] = produced.records / produced.elapsed_s
         figures[f"produce {name}, {CPU}"] = produced.cpu_s_per_million
         # Reading millions of small records takes the client long, and the brokers almost no time.
         if size >= 1024:
             figures[f"consume {name}, {CPU}"] = _consume(cluster, topics[-1], produced.records).cpu_s_per_million
-    topics.append(_create_topic(admin, 1))
+    topics.append(create_topic(admin, 1))
     produced = _produce(cluster, topics[-1], 100, seconds, UNBATCHED)
     figures["produce 100 B unbatched, records/s"] = produced.records / produced.elapsed_s
-    topics.append(_create_topic(admin, 1))
+    topics.append(create_topic(admin, 1))
     producer = SteadyProducer(cluster, topics[-1], {})
     producer.send_for(seconds)
     producer.flush()
@@ -124,7 +124,7 @@ def measure_round(cluster: ProcessCluster, seconds: float) -> Figures:
 def measure_failover(cluster: ProcessCluster) -> Figures:
     """Kill a partition's leader, and time the longest wait between two acknowledgements. Restarts the node."""
     admin = AdminClient(cluster.client_settings)
-    topic = _create_topic(admin, 1)
+    topic = create_topic(admin, 1)
     leader = admin.list_topics(topic, TIMEOUT_S).topics[topic].partitions[0].leader
     producer = SteadyProducer(cluster, topic, RETRY_QUICKLY)
     producer.send_for(2)
@@ -135,7 +135,7 @@ def measure_failover(cluster: ProcessCluster) -> Figures:
     pairs = itertools.pairwise(producer.acks[last_before_kill:])
     gap_s = max(later.acked_s - earlier.acked_s for earlier, later in pairs)
     cluster.start_node(leader)
-    _wait_until(lambda: _is_in_sync(admin, topic, 1), f"node {leader} is not in sync again")
+    wait_until(lambda: is_in_sync(admin, topic, 1), f"node {leader} is not in sync again")
     return {"gap in acknowledgements after a kill of the leader, s": gap_s}
 
 
@@ -180,14 +180,16 @@ def _consume(cluster: ProcessCluster, topic: str, records: int) -> Transfer:
     return transfer
 
 
-def _create_topic(admin: AdminClient, partitions: int) -> str:
+def create_topic(admin: AdminClient, partitions: int) -> str:
+    """Create a topic with a new name, and wait until its replicas are in sync."""
     topic = f"bench-{uuid.uuid4().hex[:8]}"
     admin.create_topics([NewTopic(topic, partitions, REPLICAS)])[topic].result(TIMEOUT_S)
-    _wait_until(lambda: _is_in_sync(admin, topic, partitions), f"{topic} has no leaders")
+    wait_until(lambda: is_in_sync(admin, topic, partitions), f"{topic} has no leaders")
     return topic
 
 
-def _is_in_sync(admin: AdminClient, topic: str, partitions: int) -> bool:
+def is_in_sync(admin: AdminClient, topic: str, partitions: int) -> bool:
+    """Whether each partition has a leader and all replicas in sync."""
     try:
         # A request that names the topic would create it, on a node that does not know it yet.
         metadata = admin.list_topics(timeout=2).topics.get(topic)
@@ -197,7 +199,8 @@ def _is_in_sync(admin: AdminClient, topic: str, partitions: int) -> bool:
     return sum(state.leader >= 0 and len(state.isrs) == REPLICAS for state in states) == partitions
 
 
-def _wait_until(condition: Callable[[], bool], failure: str) -> None:
+def wait_until(condition: Callable[[], bool], failure: str) -> None:
+    """Raise TimeoutError with the text `failure` if the condition stays false."""
     deadline_s = time.perf_counter() + TIMEOUT_S
     while not condition():
         if time.perf_counter() > deadline_s:
