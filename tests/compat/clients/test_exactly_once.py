@@ -19,6 +19,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import HERE, java
 from tests.compat.clients.test_clients import Cluster, cluster
+from tests.compat.read_scenarios import offsets
 from tests.compat.target import Target
 from tests.timeouts import LIMIT_S
 
@@ -60,7 +61,7 @@ class Output:
         self._consumer.close()
 
     def catch_up(self, application: subprocess.Popen[bytes], write_input: Callable[[], None] = lambda: None) -> None:
-        """Read all that is expected now. The input goes on meanwhile, so a kill right after it meets a transaction."""
+        """Read all that is expected now. The input goes on meanwhile."""
         write_input()
         lengths = {key: len(values) for key, values in self.expected.items()}
 
@@ -123,16 +124,32 @@ def write_line(producer: Producer, output: Output) -> None:
             counts.append(str(len(counts) + 1))
 
 
+def open_transaction(cluster: Cluster, topic: str, write_input: Callable[[], None]) -> None:
+    """Write input until a topic has uncommitted records, so that a kill of the application aborts them."""
+    with closing(Target(cluster.bootstrap, topic)) as target:
+
+        def is_open() -> bool:
+            write_input()
+            end, stable = (offsets(target, topic, -1, isolation_level=level)[1] for level in (0, 1))
+            return bool(0 <= stable < end)
+
+        target.until(is_open)
+
+
 def test_streams_counts_windows_and_joins_exactly(cluster: Cluster, streams: list[str], tmp_path: Path) -> None:
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": True, "log_level": 0})
     command = [*streams, "session.timeout.ms=6000", "heartbeat.interval.ms=1000"]
+    # By default, Streams sends most records just before its commit.
+    command += ["commit.interval.ms=1000", "producer.linger.ms=0"]
     with closing(Output(cluster, ["counts", "windows", "joined"], PARTITIONS)) as output:
         write = partial(write_line, producer, output)
         with killed_afterwards([*command, f"state.dir={tmp_path / 'first'}"]) as application:
             kill_each_broker(cluster, partial(output.catch_up, application, write))
+            open_transaction(cluster, "counts", write)
         # The same directory means the same transactional id: the new producer fences the old one.
         with killed_afterwards([*command, f"state.dir={tmp_path / 'first'}"]) as application:
             output.catch_up(application, write)
+            open_transaction(cluster, "counts", write)
         # With another id, the open transaction must time out.
         with killed_afterwards([*command, f"state.dir={tmp_path / 'second'}"]) as application:
             output.catch_up(application, write)
@@ -177,6 +194,7 @@ def test_a_connect_source_writes_each_line_once(cluster: Cluster, tmp_path: Path
         with killed_afterwards(command) as worker:
             Target.until(lambda: put_connector(url, file))
             kill_each_broker(cluster, partial(output.catch_up, worker, write))
+            open_transaction(cluster, "file", write)
         with killed_afterwards(command) as worker:
             output.catch_up(worker, write)
             output.catch_up(worker)
