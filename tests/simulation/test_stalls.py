@@ -96,7 +96,7 @@ async def send_with_fates(
     broker, attempts = await leading(cluster), list[tuple[int, int]]()
     append_records = broker.produce.append_records
 
-    def append_with_fate(caller: Any, requests: Sequence[PartitionBatches], acks: int, _id: int) -> list[Produced]:
+    def append_with_fate(caller: Any, requests: Sequence[PartitionBatches], acks: int, *_: Any) -> list[Produced]:
         header = parse_header(requests[0].batches)
         attempts.append((header.producer_epoch, header.base_sequence))
         is_appended, error = fate_of(*attempts[-1], attempts.count(attempts[-1]))

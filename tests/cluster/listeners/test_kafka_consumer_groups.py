@@ -229,11 +229,7 @@ def test_features_are_announced_once_there_was_a_controller() -> None:
 def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> None:
     announced = features(ListenerUnderTest().image, 3)
     assert [(feature.name, feature.min_version) for feature in announced.supported] == [("metadata.version", 1)]
-    assert {feature.name for feature in announced.finalized} == {
-        "group.version",
-        "metadata.version",
-        "transaction.version",
-    }
+    assert {feature.name for feature in announced.finalized} == {"group.version", "metadata.version"}
 
 
 def test_members_get_only_expected_errors_while_groups_load() -> None:

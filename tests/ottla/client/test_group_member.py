@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from ottla.client.errors import BrokerError
+from ottla.client.fetching.uncommitted_records import UncommittedRecords
 from ottla.client.group_member import GroupMembership
 from ottla.client.group_offsets import CommitAs
 from ottla.client.group_session import GroupSession
@@ -45,6 +46,7 @@ class Coordinator:
         self.committed: list[tuple[int, int]] = []
         self.arrived = asyncio.Event()
         self.positions: dict[TopicPartition, Any] = {}
+        self.uncommitted = UncommittedRecords()
         stand_in: Any = self
         self.member = GroupMembership(SETTINGS, stand_in, random.Random(1), self.arrived.set)
         self.member.polling = True
@@ -82,9 +84,7 @@ class Coordinator:
     def next_commit_number(self) -> int:
         return 1
 
-    async def commit(
-        self, offsets: dict[TopicPartition, OffsetAndMetadata], who: CommitAs, _max_wait_s: float, _number: int
-    ) -> bool:
+    async def commit(self, offsets: dict[TopicPartition, OffsetAndMetadata], who: CommitAs, **_limits: float) -> bool:
         if who.epoch != self.epoch:
             raise _refusal(ErrorCode.STALE_MEMBER_EPOCH)
         self.committed.append((who.epoch, offsets[WHERE].offset))
