@@ -8,13 +8,21 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
-from ottla.client.errors import BrokerError, ClientError, UnknownCommitError
+from ottla.client.errors import ClientError, UnknownCommitError
 from ottla.client.group_offsets import COMMIT_ATTEMPT_S, GroupOffsets
 from ottla.client.group_session import GroupSession
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
+
+REFUSALS = (
+    ErrorCode.PRODUCER_FENCED,
+    ErrorCode.INVALID_PRODUCER_EPOCH,
+    ErrorCode.INVALID_PRODUCER_ID_MAPPING,
+    ErrorCode.INVALID_TXN_STATE,
+)
+"""The coordinator has refused this attempt to end a transaction. That says nothing about earlier attempts."""
 
 
 class TransactionCoordinatorClient:
@@ -70,8 +78,8 @@ class TransactionCoordinatorClient:
         try:
             response = await self._link.call_on_channel(attempt, lambda _: None, COMMIT_ATTEMPT_S, self._max_wait_s)
         except ClientError as error:
-            # A refusal says nothing about earlier attempts, whose responses were lost.
-            refusals = int(isinstance(error, BrokerError) and error.code != ErrorCode.UNKNOWN_SERVER_ERROR)
+            # Other errors may come from the search for the coordinator, or after it has appended its decision.
+            refusals = int(error.code in REFUSALS)
             if commit and attempts > refusals:
                 raise self.unknown_commit(str(error)) from error
             raise

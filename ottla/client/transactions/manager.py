@@ -19,17 +19,15 @@ from ottla.client.errors import (
 from ottla.client.group_session import GroupSession
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.client.sender import Sender
-from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
+from ottla.client.transactions.coordinator_client import REFUSALS, TransactionCoordinatorClient
 from ottla.errors import ErrorCode
 
 ABORT_MAX_WAIT_S = 5.0
 """How long an abort delays the program's exception. The next transaction completes an abort that takes longer."""
 
-_FENCED = (ErrorCode.PRODUCER_FENCED, ErrorCode.INVALID_PRODUCER_EPOCH, ErrorCode.INVALID_PRODUCER_ID_MAPPING)
 _CURED_BY_ABORT = (
-    *_FENCED,
+    *REFUSALS,
     ErrorCode.TRANSACTION_ABORTABLE,
-    ErrorCode.INVALID_TXN_STATE,
     ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER,
     ErrorCode.UNKNOWN_PRODUCER_ID,
     ErrorCode.REQUEST_TIMED_OUT,
@@ -157,12 +155,9 @@ class TransactionManager:
         try:
             await self.coordinator.end_transaction(commit=False)
         except BrokerError as error:
-            if error.code not in (*_FENCED, ErrorCode.INVALID_TXN_STATE):
+            if error.code not in REFUSALS:
                 raise
-            self._fatal_error = ProducerFencedError(
-                f"{self._name} has no effect, because another producer has this transactional id, or the id has "
-                f"expired: {error}. Close this producer"
-            )
+            self._fatal_error = ProducerFencedError(f"{self._name} has no effect: {error}. Close this producer")
             raise self._fatal_error from error
         self._state = _CoordinatorState.EMPTY
 

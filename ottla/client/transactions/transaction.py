@@ -61,7 +61,8 @@ class Transaction:
     ) -> Delivery:
         """Queue a record like `Producer.send`. Its future need not be awaited: if the record fails, so does the commit.
 
-        Raises ClientError for `deliver_at` or `delay`, and outside of the block.
+        Raises ClientError like `Producer.send`, for `deliver_at` or `delay`, and outside of the block. The record is
+        then not queued: if you catch the error, the transaction commits without it.
         """
         queue_record = await self._prepare(topic, key, value, partition, headers, timestamp_ms)
         # Check after the wait: the record of a task that outlives the block must not join the next transaction.

@@ -7,13 +7,14 @@ from typing import Any
 import pytest
 
 from ottla import BrokerError, ClientError, Producer, ProducerFencedError, TransactionAbortedError, UnknownCommitError
+from ottla.client.coordinator_link import CoordinatorLink
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
 from ottla.lab.loop import simulate
 from ottla.lab.sim_channels import CLIENT
 from ottla.lab.sim_cluster import SimCluster, until
-from ottla.v1 import groups_pb2
+from ottla.v1 import common_pb2, groups_pb2
 from tests.cluster.security.authorization.secured import deny
 from tests.seeds import seeds
 from tests.simulation.sdk_transactions.clients import (
@@ -122,6 +123,22 @@ async def test_a_commit_without_a_response_has_an_unknown_outcome(clients: Clien
         with pytest.raises(UnknownCommitError, match="may or may not be committed"):
             await write(producer, b"refused")
     assert await clients.values() == [b"unknown"] * 2
+
+
+@simulated
+async def test_a_refusal_to_find_the_coordinator_is_no_refusal_of_the_commit(clients: Clients) -> None:
+    async def find_none(_: CoordinatorLink) -> str:
+        raise BrokerError(common_pb2.Error(code=common_pb2.ERROR_CODE_COORDINATOR_NOT_AVAILABLE, retriable=True))
+
+    async def lose_coordinator() -> None:
+        clients.cluster.cut(1, CLIENT)
+        patch.setattr(CoordinatorLink, "find", find_none)
+
+    producer = await clients.producer()
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(UnknownCommitError):
+        await write(producer, b"committed", lose_coordinator)
+    clients.cluster.heal_all()
+    assert await clients.values() == [b"committed"]
 
 
 @simulated
