@@ -47,7 +47,7 @@ class TopicClient(Protocol):
 
 def too_few(topic: str, count: int | None, found: Sequence[ConsumerRecord], timeout_s: float) -> TimedOutError:
     """Return the error that `read` raises at its timeout."""
-    wanted = "all" if count is None else str(count)
+    wanted = "all, which needs the end of any open transaction" if count is None else str(count)
     last = f"; the last was {found[-1].value!r:.80}" if found else ""
     return TimedOutError(
         f"after {timeout_s:g} s only {len(found)} records of {topic} have arrived; expected {wanted}{last}"

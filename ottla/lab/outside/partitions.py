@@ -39,7 +39,7 @@ CONSUMER = {
     "group.id": "ottla-outside",
     "enable.auto.commit": False,
     "enable.partition.eof": True,
-    "isolation.level": "read_uncommitted",
+    "isolation.level": "read_committed",
     "fetch.wait.max.ms": 100,
 }
 
@@ -136,15 +136,18 @@ class Partitions:
             raise error
 
     async def read(self, topic: str, count: int | None, timeout_s: float) -> list[ConsumerRecord]:
-        """Return records as TopicClient.read does, including those of uncommitted transactions."""
+        """Return records as TopicClient.read does."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
-        wanted = [confluent_kafka.TopicPartition(*each, OFFSET_BEGINNING) for each in await self.of([topic])]
+        partitions = await self.of([topic])
+        wanted = [confluent_kafka.TopicPartition(*each, OFFSET_BEGINNING) for each in partitions]
         found: list[ConsumerRecord] = []
         consumer = Consumer({**self._settings, **CONSUMER})
         try:
-            # This also makes the consumer find the leaders. Without it, `assign` would take half a second.
-            ends = {each.partition: await _end_offset(consumer, each) for each in wanted}
+            for partition in wanted:
+                await _find_leader(consumer, partition)
+            latest = await retry_while_unavailable(lambda: self.offsets(partitions, LATEST))
+            ends = {where.partition: end for where, end in latest.items()}
             left = {partition for partition, end in ends.items() if end}
             consumer.assign(wanted)
             while left if count is None else len(found) < count:
@@ -158,23 +161,23 @@ class Partitions:
                     elif error.code() > 0:
                         raise refusal(error, topic)
                     # If the last offset is that of a transaction marker, only the end-of-partition event has it.
-                    if message.offset() + 1 >= ends[message.partition()]:
+                    if message.offset() + (error is None) >= ends[message.partition()]:
                         left.discard(message.partition())
         finally:
             await asyncio.to_thread(consumer.close)
         return found[:count]
 
 
-async def _end_offset(consumer: Consumer, where: confluent_kafka.TopicPartition) -> int:
-    """Return the high watermark. librdkafka does not repeat this request when the leader changes."""
+async def _find_leader(consumer: Consumer, where: confluent_kafka.TopicPartition) -> None:
+    """Make the consumer find a partition's leader. Without that, `assign` would take half a second."""
 
-    async def ask() -> int:
+    async def ask() -> None:
         try:
-            return (await asyncio.to_thread(consumer.get_watermark_offsets, where, TIMEOUT_S))[1]
+            await asyncio.to_thread(consumer.get_watermark_offsets, where, TIMEOUT_S)
         except KafkaException as error:
             raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
 
-    return await retry_while_unavailable(ask)
+    await retry_while_unavailable(ask)
 
 
 def _record(message: Any) -> ConsumerRecord:

@@ -7,6 +7,7 @@ from typer.testing import CliRunner
 
 from ottla import ClientError, sync
 from ottla.cli.main.program import app
+from ottla.lab.waiting import TimedOutError
 from ottla.testing import Cluster
 from tests.timeouts import LIMIT_S
 
@@ -23,6 +24,8 @@ def test_only_committed_records_are_printed_by_default(ottla_cluster: Cluster) -
         with suppress(LookupError), producer.transaction(consumer) as tx:
             assert consumer.poll(LIMIT_S)
             tx.send(target, b"aborted").result()
+            with pytest.raises(TimedOutError, match="open transaction"):
+                ottla_cluster.read(target, timeout=0.1)
             raise LookupError
         with producer.transaction(consumer) as tx:
             assert consumer.poll(LIMIT_S)

@@ -78,11 +78,15 @@ def test_clients(ottla_cluster, ottla_producer, ottla_consumer, ottla_admin):
     assert ottla_admin.topics([topic])[0].name == topic
 """
 TRANSACTION = """
-def test_the_marker_at_the_end_is_skipped(ottla_cluster):
+def test_aborted_records_and_markers_are_skipped(ottla_cluster):
     topic = ottla_cluster.topic()
     settings = {"bootstrap.servers": ottla_cluster.kafka, "transactional.id": topic}
     with confluent_kafka.Producer(settings) as producer:
         producer.init_transactions()
+        producer.begin_transaction()
+        producer.produce(topic, b"aborted")
+        producer.flush()
+        producer.abort_transaction()
         producer.begin_transaction()
         producer.produce(topic, b"1")
         producer.commit_transaction()
