@@ -33,11 +33,11 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
             task.result()
 
 
-async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T]) -> T:
+async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T], grace_s: float | None = None) -> T:
     """Wait for a cleanup or a thread, however often this task is cancelled; the cancellation is raised afterwards.
 
     A `finally` block needs this after a task group: since Python 3.13, a group that fails while it is cancelled raises
-    its errors and cancels the next `await`.
+    its errors and cancels the next `await`. grace_s: cancel the work, too, but this much later.
     """
     future = work if isinstance(work, asyncio.Future) else asyncio.get_running_loop().create_task(work)
     cancelled: asyncio.CancelledError | None = None
@@ -46,6 +46,8 @@ async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T]) -> T
             await asyncio.wait([future])
         except asyncio.CancelledError as error:
             cancelled = error
+            if grace_s is not None:
+                future.get_loop().call_later(grace_s, future.cancel)
     if cancelled is None:
         return future.result()
     # This also retrieves the error, which asyncio would otherwise log.

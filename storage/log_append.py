@@ -88,6 +88,12 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
             )
     known = None if from_coordinator else _find_duplicate(checked, log.producers)
     if known is not None:
+        if producer is not None and producer.producer_id not in log.producers.transactions.first_offsets:
+            # Otherwise a forged batch with these sequence numbers would take the place of the transaction's own.
+            raise InvalidTransactionStateError(
+                f"a batch outside of the transaction of producer {producer.producer_id} has these sequence numbers: "
+                "abort the transaction"
+            )
         return AppendInfo(known[0], known[1], True, -1)
     return _append(log, data, checked, leader_epoch, now_ms)
 

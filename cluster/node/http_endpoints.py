@@ -86,7 +86,7 @@ class HttpEndpoints:
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
-        atomic = GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, self.counters.requests)
+        atomic = GrpcPublishAtomic(broker.atomic_publish, broker.clock, self.counters.requests)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
         calls = {
             f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),

@@ -341,7 +341,7 @@ def grpc_services(
     messaging = GrpcMessaging(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),
-        GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, requests),
+        GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
         GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_limit()),
     )

@@ -174,7 +174,8 @@ class TransactionCoordinator:
             self._publishers.append(bumped(metadata.producer))
             return TransactionStep()
 
-        if _is_publish(transactional_id) and metadata.producer.epoch + 2 < FENCING_EPOCH:
+        # An abort may be due to a forged batch with this producer's id, which would stop the next request, too.
+        if _is_publish(transactional_id) and state.is_commit and metadata.producer.epoch + 2 < FENCING_EPOCH:
             step.on_commit = release_producer
         return step
 

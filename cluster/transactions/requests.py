@@ -32,6 +32,7 @@ from ottla.storage.producers.errors import ConcurrentTransactionsError, InvalidT
 
 TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPICS_MAX = 10_000, 2000
 """The limits of one transaction. With them, its state always fits into one batch."""
+_ABORTED = (TransactionState.PREPARE_ABORT, TransactionState.COMPLETE_ABORT)
 
 
 class InitProducer(Struct, frozen=True):
@@ -166,7 +167,10 @@ class EndTransaction(Struct, frozen=True):
 
 
 class BeginPublish(Struct, frozen=True):
-    """Begin the transaction of an atomic publish. The answer is an earlier attempt's, unless that has aborted."""
+    """Begin the transaction of an atomic publish. The answer is an earlier attempt's, unless that has aborted.
+
+    partitions: none to only ask for an earlier attempt. Without one, the answer's state is EMPTY.
+    """
 
     key: str
     timeout_ms: int
@@ -178,6 +182,10 @@ class BeginPublish(Struct, frozen=True):
     ) -> TransactionStep:
         """Store a new transaction, or find the earlier one."""
         metadata = coordinator.latest(self.key)
+        if not self.partitions and (metadata is None or metadata.state in _ABORTED):
+            _require_committed(coordinator, self.key)
+            empty = TransactionMetadata(ProducerIdAndEpoch(-1, -1), 0, TransactionState.EMPTY)
+            return TransactionStep().answer(pending_reply, empty)
         if metadata is None or metadata.state is TransactionState.COMPLETE_ABORT:
             partitions, producer = _within_limits(self.partitions), coordinator.new_publisher()
             metadata = TransactionMetadata(
@@ -207,8 +215,7 @@ class AbortTransaction(Struct, frozen=True, tag="abort"):
         if metadata is not None and metadata.start_ms == self.start_ms:
             if metadata.state is TransactionState.ONGOING and metadata.producer == self.producer:
                 return coordinator.write(self.key, aborted(metadata, None), now).answer(pending_reply, metadata)
-            is_aborted = metadata.state in (TransactionState.PREPARE_ABORT, TransactionState.COMPLETE_ABORT)
-            if is_aborted and metadata.producer == bumped(self.producer) and metadata.previous is None:
+            if metadata.state in _ABORTED and metadata.producer == bumped(self.producer) and metadata.previous is None:
                 _require_committed(coordinator, self.key)
                 return TransactionStep().answer(pending_reply, metadata)
         raise InvalidTransactionStateError(

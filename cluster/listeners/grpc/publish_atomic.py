@@ -19,8 +19,7 @@ from ottla.cluster.listeners.grpc.publish import (
     max_wait_of,
     published_records,
 )
-from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest, Receipt
-from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.cpu_threads import run_in_cpu_thread
@@ -33,11 +32,8 @@ PUBLISHES_MAX = PARTITIONS_MAX = 1000
 class GrpcPublishAtomic:
     """Answers PublishAtomic."""
 
-    def __init__(
-        self, service: AtomicPublishService, publish: PublishService, clock: Clock, requests: RequestDurations
-    ) -> None:
+    def __init__(self, service: AtomicPublishService, clock: Clock, requests: RequestDurations) -> None:
         self._service = service
-        self._publish = publish
         self._clock = clock
         self._requests = requests
 
@@ -48,7 +44,6 @@ class GrpcPublishAtomic:
         began_ns = perf_counter_ns()
         uses_thread = is_large(request, _check(request))
         request_id = request.request_id or uuid4().hex
-        counts = tuple([await self._publish.partitions(caller, publish.topic) for publish in request.publishes])
         packed: dict[tuple[int, ...], list[PartitionPublish]] = {}
 
         async def pack(counts: tuple[int, ...]) -> list[PartitionBatches]:
@@ -57,11 +52,8 @@ class GrpcPublishAtomic:
                 packed[counts] = await run_in_cpu_thread(encode) if uses_thread else encode()
             return [PartitionBatches(part.topic, part.partition, part.batch) for part in packed[counts]]
 
-        await pack(counts)
-        for part in packed[counts]:
-            await self._publish.check_size(part.topic, part.batch)
         digest = await run_in_cpu_thread(_digest, request) if uses_thread else _digest(request)
-        atomic = AtomicRequest(caller, request_id, Receipt(digest, counts), pack)
+        atomic = AtomicRequest(caller, request_id, digest, [publish.topic for publish in request.publishes], pack)
         receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
         await pack(receipt.partition_counts)
         records = iter(published_records(packed[receipt.partition_counts], receipt.offsets))

@@ -17,22 +17,27 @@ from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.messaging.publishing.publish_service import Published, PublishNotConfirmedError, PublishService
 from ottla.cluster.peers.network import TrafficClass
-from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX, TransactionCoordinator
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
-from ottla.cluster.transactions.records import TransactionMetadata
+from ottla.cluster.transactions.records import TransactionMetadata, TransactionState
 from ottla.cluster.transactions.requests import BeginPublish, EndTransaction
+from ottla.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.records.batch import HEADER_BYTES, TRANSACTIONAL_BIT, parse_header, seal
 from ottla.records.buffer import Buffer
 from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.storage.errors import BatchTooLargeError
 
 TIMEOUT_S = 10
 """If a node dies and the client does not retry, the transaction holds up readers for this long."""
+GRACE_S = 2.0
+"""How long an attempt may continue without its client, so that it does not leave its transaction open."""
 _ENDED = (
     ErrorCode.INVALID_PRODUCER_EPOCH,
     ErrorCode.INVALID_PRODUCER_ID_MAPPING,
@@ -65,7 +70,8 @@ class AtomicRequest(NamedTuple):
 
     caller: Caller
     request_id: str
-    receipt: Receipt
+    digest: bytes
+    topics: Sequence[str]
     batches: Callable[[tuple[int, ...]], Awaitable[Sequence[PartitionBatches]]]
 
     @property
@@ -87,7 +93,7 @@ class AtomicPublishService:
     ) -> None:
         self._publish = publish
         self._coordinators = coordinators
-        self._begin = rpc.register(BEGIN_PUBLISH, self, location)
+        self._begin: RpcEndpoint[BeginPublish, TransactionMetadata] = rpc.register(BEGIN_PUBLISH, self, location)
         self._end = rpc.register(END_PUBLISH, self, location)
 
     async def handle_rpc(self, request: CoordinatorRequest[TransactionCoordinator, Any]) -> Any:
@@ -99,7 +105,11 @@ class AtomicPublishService:
         any other error, this call has committed nothing.
         """
         try:
-            return await retry_with_backoff(partial(self._attempt, request), max_wait_s, TIMEOUT_S)
+            return await retry_with_backoff(
+                lambda left_s: run_uncancelled(self._attempt(request, max(left_s, GRACE_S)), GRACE_S),
+                max_wait_s,
+                TIMEOUT_S,
+            )
         except RetryTimeoutError as error:
             raise PublishNotConfirmedError(
                 f"the transaction was not confirmed {error}. All or none of its records are committed: send the same "
@@ -108,15 +118,10 @@ class AtomicPublishService:
 
     async def _attempt(self, request: AtomicRequest, timeout_s: float) -> Receipt:
         async with asyncio.timeout(timeout_s):
-            batches = await request.batches(request.receipt.partition_counts)
-            partitions = tuple((batch.topic, batch.partition) for batch in batches)
-            begin = BeginPublish(
-                request.transactional_id, TIMEOUT_S * 1000, partitions, msgspec.msgpack.encode(request.receipt)
-            )
             # Each step has a part of the time, so that its own error explains a failure.
-            transaction = await self._begin.call_target(begin, timeout_s / 2)
+            transaction = await self._begin_or_find(request, timeout_s / 2)
             receipt = msgspec.msgpack.decode(transaction.receipt, type=Receipt)
-            if receipt.digest != request.receipt.digest:
+            if receipt.digest != request.digest:
                 raise InvalidRecordError(
                     f"an earlier request with the id {request.request_id!r} had other records, and these were not "
                     "stored: give each request its own id"
@@ -129,6 +134,28 @@ class AtomicPublishService:
                 if error.code in _ENDED:
                     raise PublishNotConfirmedError("the transaction has ended before it was complete") from error
                 raise
+
+    async def _begin_or_find(self, request: AtomicRequest, timeout_s: float) -> TransactionMetadata:
+        """Begin no transaction that cannot complete: it would hold up the readers of its other partitions."""
+        begin = partial(BeginPublish, request.transactional_id, TIMEOUT_S * 1000)
+        try:
+            counts = tuple([await self._publish.partitions(request.caller, topic) for topic in request.topics])
+            batches = await request.batches(counts)
+            for topic, partition, batch in batches:
+                await self._publish.check_size(topic, batch)
+                self._publish.check_writable(topic, partition)
+        except (UnknownTopicError, BatchTooLargeError, PublishNotConfirmedError) as error:
+            # The topic may have changed since an earlier attempt.
+            earlier = await self._begin.call_target(begin((), b""), timeout_s)
+            if earlier.state is TransactionState.EMPTY:
+                raise
+            if not earlier.state.is_commit:
+                raise PublishNotConfirmedError(f"an earlier attempt is still ongoing, and {error}") from error
+            return earlier
+        partitions = tuple((batch.topic, batch.partition) for batch in batches)
+        return await self._begin.call_target(
+            begin(partitions, msgspec.msgpack.encode(Receipt(request.digest, counts))), timeout_s
+        )
 
     async def _write(
         self, request: AtomicRequest, receipt: Receipt, producer: ProducerIdAndEpoch, timeout_s: float
@@ -146,7 +173,11 @@ class AtomicPublishService:
         async with asyncio.TaskGroup() as tasks:
             appends = [tasks.create_task(append(batch)) async for batch in in_slices(batches)]
         results = [task.result() for task in appends]
-        errors = [result.error for result in results if result.error is not None]
+        errors = [
+            _with_partition(result.error, batch)
+            for batch, result in zip(batches, results, strict=True)
+            if result.error is not None
+        ]
         if not errors:
             receipt = msgspec.structs.replace(receipt, offsets=tuple(result.offsets[0] for result in results))
         end = EndTransaction(
@@ -156,6 +187,15 @@ class AtomicPublishService:
         if errors:
             raise min(errors, key=lambda error: error.retriable)
         return receipt
+
+
+def _with_partition(error: OttlaError, batch: PartitionBatches) -> OttlaError:
+    name = f"{batch.topic}-{batch.partition}"
+    return (
+        error
+        if name in str(error)
+        else msgspec.structs.replace(Refusal.of(error), message=f"{name}: {error}").to_error()
+    )
 
 
 def _transactional(batch: Buffer, producer: ProducerIdAndEpoch) -> bytes:

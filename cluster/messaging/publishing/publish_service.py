@@ -29,6 +29,7 @@ from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
+from ottla.records.buffer import Buffer
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
@@ -215,7 +216,7 @@ class PublishService:
             f"node {self._node_id} does not know topic {topic!r} and cannot reach a controller: try another node"
         )
 
-    async def check_size(self, topic: str, batch: bytes) -> None:
+    async def check_size(self, topic: str, batch: Buffer) -> None:
         """Raise BatchTooLargeError for a batch that exceeds the topic's limit, before it is sent to the leader."""
         if len(batch) <= self._max_message_bytes(topic):
             return
@@ -230,6 +231,18 @@ class PublishService:
             raise BatchTooLargeError(
                 f"the records for one partition of {topic} take {wanted} bytes, and its max.message.bytes is {limit}: "
                 f"{way_out}"
+            )
+
+    def check_writable(self, topic: str, partition: int) -> None:
+        """Raise PublishNotConfirmedError if the metadata says that a partition accepts no records now."""
+        image = self._admin.image
+        registration = image.partition(topic, partition)
+        if registration is None or registration.leader < 0:
+            raise PublishNotConfirmedError(f"{topic}-{partition} has no leader")
+        required = min(self._settings.of(topic, image).min_insync_replicas, len(registration.replicas))
+        if len(registration.isr) < required:
+            raise PublishNotConfirmedError(
+                f"{topic}-{partition} has {len(registration.isr)} in-sync replicas, min.insync.replicas is {required}"
             )
 
     def _max_message_bytes(self, topic: str) -> int:

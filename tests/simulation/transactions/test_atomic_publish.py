@@ -10,11 +10,13 @@ import pytest
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.security.caller import ANONYMOUS
+from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.cluster.transactions import coordinator
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, NewTopic
+from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
+from ottla.records.record import BatchBuilder
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 from tests.callers import ANYBODY
@@ -43,7 +45,7 @@ async def publish(
     cluster: TransactionCluster, request: pb.PublishAtomicRequest, node: int = 0, principal: str = ANONYMOUS
 ) -> list[tuple[int, int]]:
     broker = cluster.brokers()[node]
-    listener = GrpcPublishAtomic(broker.atomic_publish, broker.publish, broker.clock, RequestDurations())
+    listener = GrpcPublishAtomic(broker.atomic_publish, broker.clock, RequestDurations())
     response = await listener.one(ANYBODY._replace(principal=principal), request, 20)
     return [(record.partition, record.offset) for published in response.published for record in published.records]
 
@@ -89,7 +91,7 @@ async def test_a_refusal_by_one_partition_aborts_all_and_a_corrected_request_is_
         await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(compacted,)), LIMIT_S)
         request = request_of("a")
         record = request.publishes.add(topic="keyed").records.add(value_text="a")
-        with pytest.raises(OttlaError, match="only records with a key") as refused:
+        with pytest.raises(OttlaError, match=r"keyed-0.*only records with a key") as refused:
             await publish(cluster, request)
         assert not refused.value.retriable
         assert await cluster.final_values() == []
@@ -135,16 +137,69 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
 
 @simulated
 async def test_wrong_requests_write_nothing() -> None:
-    unknown_topic = request_of("a")
-    unknown_topic.publishes[2].topic = "unknown"
     async with transaction_cluster(initial_metadata_level=2) as cluster:
         for request, message in (
             (pb.PublishAtomicRequest(), "0 publishes"),
             (request_of("a", delay_ms=1), "is delayed"),
             (request_of("a", request_id="b"), "has a request id"),
-            (unknown_topic, "no topic 'unknown'"),
             (request_of("a"), "raise-level 3"),
         ):
             with pytest.raises(OttlaError, match=message):
                 await publish(cluster, request)
         assert cluster.fetch(0).high_watermark == 0
+
+
+@simulated
+async def test_a_cancelled_call_leaves_no_transaction_open() -> None:
+    async with transaction_cluster() as cluster:
+        await publish(cluster, request_of("first"))
+        machine = cluster.coordinator.transaction_coordinators.runtime.shard("").machine
+        for delay_ms in range(1, 30, 2):
+            with suppress(TimeoutError):
+                await asyncio.wait_for(publish(cluster, request_of(str(delay_ms))), delay_ms / 1000)
+        await until(lambda: not machine.open, 2, "the end of all transactions")
+
+
+@simulated
+async def test_a_partition_without_enough_replicas_does_not_hold_up_the_others() -> None:
+    async with transaction_cluster() as cluster:
+        strict = NewTopic(name="strict", partitions=1, replication_factor=3, configs={"min.insync.replicas": "3"})
+        await cluster.brokers()[0].admin.change(ANYBODY, CreateTopics(topics=(strict,)), LIMIT_S)
+        committed, refused = request_of("a"), request_of("b")
+        for request in (committed, refused):
+            request.publishes.add(topic="strict").records.add()
+        positions = await publish(cluster, committed)
+        await cluster.until_stable()
+        await cluster.kill(3)
+        await until(lambda: cluster.brokers()[0].image.brokers[3].fenced, LIMIT_S, "its fencing")
+        with pytest.raises(OttlaError, match="strict-0 has 2 in-sync replicas"):
+            await publish(cluster, refused)
+        assert cluster.fetch(0).high_watermark == 2
+        assert await publish(cluster, committed) == positions
+
+
+@simulated
+async def test_a_retry_is_confirmed_after_its_topic_was_deleted() -> None:
+    async with transaction_cluster() as cluster:
+        positions = await publish(cluster, request_of("a"))
+        await cluster.brokers()[0].admin.change(ANYBODY, DeleteTopics(names=(TOPIC,)), LIMIT_S)
+        assert await publish(cluster, request_of("a")) == positions
+        with pytest.raises(OttlaError, match="there is no topic"):
+            await publish(cluster, request_of("b"))
+
+
+@pytest.mark.parametrize("epoch", [2, 2**15 - 1])
+@simulated
+async def test_a_forged_batch_with_the_publishers_id_neither_replaces_nor_blocks_a_record(epoch: int) -> None:
+    async with transaction_cluster() as cluster:
+        await publish(cluster, request_of("a"))
+        machine = cluster.coordinator.transaction_coordinators.runtime.shard("").machine
+        await until(lambda: not machine.open, LIMIT_S, "its markers")
+        builder = BatchBuilder()
+        builder.append(cluster.wall_ms(), None, b"forged")
+        batch = builder.build(producer_id=machine.new_publisher().producer_id, producer_epoch=epoch, base_sequence=0)
+        cluster.leader(TOPIC).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch)], ACKS_ALL)
+        await publish(cluster, request_of("b"))
+        assert await cluster.final_values() == ["a", "forged", "b", *"abab"]
+        await asyncio.gather(*(publish(cluster, request_of(name)) for name in "cde"))
+        assert cluster.coordinator.transaction_coordinators.counters.aborts == 1
