@@ -203,7 +203,7 @@ class BrokerLease:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_end())
             while True:
-                if self._unknown:
+                if self._unknown or self._incarnation.must_register_host:
                     self._unknown = False
                     await self._register()
                 if len(self._asking) < ASKING_MAX:

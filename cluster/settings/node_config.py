@@ -144,6 +144,14 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     broker_rack: Annotated[
         str, Meta(description="The node's rack. Replicas of a partition are spread over racks. Empty: none.")
     ] = ""
+    broker_host: Annotated[
+        str,
+        Meta(
+            max_length=253,
+            description="A name for the machine that the node runs on; not an address. Replicas of a partition are "
+            "placed on different hosts. Empty: the node counts as a host of its own. Needs metadata level 3.",
+        ),
+    ] = ""
     broker_heartbeat_interval_ms: Annotated[
         int, Meta(ge=10, description="How often a broker renews its lease with the active controller.")
     ] = 550

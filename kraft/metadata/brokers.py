@@ -16,7 +16,7 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 from ottla.kraft.metadata.partition_change import RequestedReplicas
-from ottla.kraft.metadata.records import NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
+from ottla.kraft.metadata.records import HOSTS_LEVEL, NIL_ID, BrokerChange, RegisterBroker, UnregisterBroker
 from ottla.kraft.metadata.replies import BrokerRegistered, Done, HeartbeatReply, LeadersRebalanced, StopChecked
 from ottla.kraft.metadata.requests import (
     BrokerHeartbeat,
@@ -41,6 +41,9 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
     InvalidRequestError.
     """
     _check_fit(draft, request)
+    if draft.image.metadata_level < HOSTS_LEVEL:
+        # An older release would drop the host from its snapshots, and the nodes' images would differ.
+        request = msgspec.structs.replace(request, host="")
     old = draft.delta.broker(request.node_id)
     if old is not None and old.incarnation == request.incarnation:
         _refresh(draft, old, request)
@@ -93,6 +96,7 @@ def _record(request: RegisterBrokerRequest, broker_epoch: int) -> RegisterBroker
         max_metadata_level=request.max_metadata_level,
         directory_starts=request.directory_starts,
         version=request.version,
+        host=request.host,
     )
 
 

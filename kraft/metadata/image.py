@@ -66,6 +66,7 @@ class BrokerRegistration(Struct, frozen=True, kw_only=True):
     max_metadata_level: int = 1
     directory_starts: int = 0
     version: str = ""
+    host: str = ""
 
     @property
     def in_controlled_shutdown(self) -> bool:
@@ -261,6 +262,7 @@ def _broker_records(image: MetadataImage) -> Iterator[Record]:
             max_metadata_level=broker.max_metadata_level,
             directory_starts=broker.directory_starts,
             version=broker.version,
+            host=broker.host,
         )
 
 

@@ -24,6 +24,8 @@ SECURITY_LEVEL = 2
 """The first level with ACLs and SCRAM credentials."""
 TRANSACTIONS_LEVEL = 3
 """The first level with transactions."""
+HOSTS_LEVEL = 3
+"""The first level at which a registration names the broker's host."""
 LATEST_METADATA_LEVEL = 3
 
 NO_LEADER = -1
@@ -106,7 +108,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data directory;
     if it differs from before, the broker has lost the records that it had acknowledged. directory_starts: how often a
     node has started on that directory, 0 if unknown; if it has not grown, the directory is an older copy. version: the
-    broker's release of Ottla, empty if unknown.
+    broker's release of Ottla, empty if unknown. host: its `broker.host`; empty below HOSTS_LEVEL.
     """
 
     node_id: int
@@ -121,6 +123,7 @@ class RegisterBroker(_Record, frozen=True, tag="register_broker"):
     max_metadata_level: int = 1
     directory_starts: int = 0
     version: str = ""
+    host: str = ""
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):

@@ -23,7 +23,7 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     cluster_id: that of its data directory, empty for a new folder. incarnation: random for each start of the process.
     directory_id: random for each data directory. clean_shutdown: whether the last process on this folder ended with
     everything flushed. directory_starts: how often a node has started on this folder, 0 if unknown. version: its
-    release of Ottla.
+    release of Ottla. host: its `broker.host`.
     """
 
     node_id: int
@@ -37,6 +37,7 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     clean_shutdown: bool = True
     directory_starts: int = 0
     version: str = ""
+    host: str = ""
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):

@@ -263,6 +263,7 @@ class Broker(_message.Message):
     HTTP_ADDRESS_FIELD_NUMBER: _builtins.int
     VERSION_FIELD_NUMBER: _builtins.int
     MAX_METADATA_LEVEL_FIELD_NUMBER: _builtins.int
+    BROKER_HOST_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     host: _builtins.str
     """The address that the client's listener advertises."""
@@ -285,6 +286,8 @@ class Broker(_message.Message):
     """The release of Ottla that it runs, or last ran. Empty if that release does not report it."""
     max_metadata_level: _builtins.int
     """The highest metadata level that this release supports."""
+    broker_host: _builtins.str
+    """The machine that it runs on: its setting broker.host. Empty if it counts as a host of its own."""
     def __init__(
         self,
         *,
@@ -301,10 +304,11 @@ class Broker(_message.Message):
         http_address: _builtins.str = ...,
         version: _builtins.str = ...,
         max_metadata_level: _builtins.int = ...,
+        broker_host: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "max_metadata_level", b"max_metadata_level", "node_id", b"node_id", "port", b"port", "rack", b"rack", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_host", b"broker_host", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "max_metadata_level", b"max_metadata_level", "node_id", b"node_id", "port", b"port", "rack", b"rack", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

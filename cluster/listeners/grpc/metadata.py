@@ -38,6 +38,7 @@ def brokers(image: MetadataImage, listener: str, advertised_metadata: Advertised
                 host=host,
                 port=port,
                 rack=broker.rack,
+                broker_host=broker.host,
                 version=broker.version,
                 max_metadata_level=broker.max_metadata_level,
                 fenced=broker.fenced,
