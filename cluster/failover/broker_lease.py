@@ -262,7 +262,9 @@ class BrokerLease:
         if (self._fenced and not self._wants_fence) or (self._leaving and not self.may_stop.is_set()):
             soon_s = min(soon_s, URGENT_S)
         elif self._phase is _Phase.ASKING_TO_STOP:
-            soon_s = min(soon_s, 2 * URGENT_S)
+            # The controller reads all partitions for each answer, and all nodes of a host ask at the same time.
+            nodes = self._metadata.image.hosts().nodes_on_host_of(self._incarnation.node_id)
+            soon_s = min(soon_s, 2 * URGENT_S * len(nodes))
         try:
             async with asyncio.timeout(soon_s):
                 await self._soon.wait()

@@ -254,8 +254,8 @@ class AdminService:
         static = self._static if node_id == self._node_id else {}
         return config_layers(image, node_id=node_id, static=static)
 
-    def expected_brokers(self) -> int:
-        """Return how many brokers the cluster will have when all those in this node's settings have registered."""
+    def expected_hosts(self) -> int:
+        """Return how many hosts the cluster can have when all voters in this node's settings have registered."""
         return self._controller.expected()
 
     def max_message_bytes(self, topic: str) -> int:

@@ -34,8 +34,8 @@ class InternalTopic:
         self._has_warned = self._asking = False
 
     async def create(self) -> None:
-        """Create the topic with the configured replication factor, or with one replica per broker if there are fewer
-        brokers. Brokers that are offline or have not registered yet count, too: with fewer replicas, the topic would be
+        """Create the topic with the configured replication factor, or with one replica per host if there are fewer
+        hosts. Brokers that are offline or have not registered yet count, too: with fewer replicas, the topic would be
         less safe than the data that it describes. Callers try again if the topic does not exist afterwards.
 
         Only one of several concurrent calls asks the controller, because thousands of requests would keep it busy for
@@ -60,12 +60,13 @@ class InternalTopic:
             # Each atomic publish leaves a tombstone, which every new coordinator reads.
             configs["delete.retention.ms"] = "600000"
         factor = broker_value(found, f"{prefix}.replication.factor")
+        image = self._admin.image
         # Brokers that have never registered must not block the creation: then the registered ones suffice.
-        for brokers in (self._admin.expected_brokers(), len(self._admin.image.brokers)):
+        for hosts in (self._admin.expected_hosts(), image.hosts().count(image.brokers)):
             wanted = NewTopic(
                 name=self.name,
                 partitions=self._partitions or broker_value(found, f"{prefix}.num.partitions"),
-                replication_factor=max(1, min(factor, brokers)),
+                replication_factor=max(1, min(factor, hosts)),
                 configs={
                     "cleanup.policy": "compact",
                     "compression.type": "producer",

@@ -62,8 +62,9 @@ class StartupTopicCreation:
         return reply
 
     def expected(self) -> int:
-        """Return how many brokers the cluster will have when all have registered."""
-        return len(self._metadata.image.brokers.keys() | self._voters)
+        """Return how many hosts the cluster can have when all voters have registered."""
+        image = self._metadata.image
+        return image.hosts().count(image.brokers.keys() | self._voters)
 
     def _missing(self) -> list[int]:
         """Return the voters that have not registered yet, or all voters while every broker is fenced."""

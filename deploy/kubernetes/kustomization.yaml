@@ -11,3 +11,4 @@ replicas:
   - {name: ottla, count: 3}
 # Choose overlays before the first installation, and keep this order. `external` needs `tls`.
 # components: [overlays/pod-monitor, overlays/tls, overlays/external]
+# For development on a single machine, add overlays/one-machine.

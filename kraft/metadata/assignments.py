@@ -27,6 +27,13 @@ def place_replicas(
     check_count(topic, partitions)
     brokers = draft.delta.brokers()
     alive = sorted(draft.eligible)
+    hosts = draft.image.hosts()
+    if (count := hosts.count(brokers)) < min(replication_factor, len(brokers)):
+        raise InvalidReplicationFactorError(
+            f"topic {topic!r} cannot have replication factor {replication_factor}: replicas of a partition never share "
+            f"a host, and the {len(brokers)} brokers run on {count} host{'s' * (count > 1)} (broker.host); ask for at "
+            f"most {count}, or add hosts"
+        )
     if not 1 <= replication_factor <= len(brokers):
         raise InvalidReplicationFactorError(
             f"topic {topic!r} cannot have replication factor {replication_factor}: {len(brokers)} brokers are "
@@ -37,7 +44,7 @@ def place_replicas(
             f"topic {topic!r} cannot be placed: none of the {len(brokers)} registered brokers is alive"
         )
     usable = [UsableBroker(node_id, broker.rack, broker.eligible) for node_id, broker in sorted(brokers.items())]
-    return place(usable, partitions, replication_factor, draft.rng, existing)
+    return place(usable, partitions, replication_factor, draft.rng, existing, hosts)
 
 
 def check_count(topic: str, partitions: int) -> None:
@@ -74,8 +81,11 @@ def check_manual(
     return list(assignments)
 
 
-def check_replicas(draft: Draft, topic: str, replicas: Sequence[int]) -> None:
-    """Validate an assignment. Raises InvalidReplicaAssignmentError naming the unknown or repeated broker."""
+def check_replicas(draft: Draft, topic: str, replicas: Sequence[int], present: Sequence[int] = ()) -> None:
+    """Validate an assignment. Raises InvalidReplicaAssignmentError naming the unknown or repeated broker, or the host.
+
+    present: the partition's replicas so far. If they have come to share hosts, as many may continue to do so.
+    """
     if not replicas:
         raise InvalidReplicaAssignmentError(f"an assignment of topic {topic!r} names no broker")
     if len(set(replicas)) != len(replicas):
@@ -88,6 +98,14 @@ def check_replicas(draft: Draft, topic: str, replicas: Sequence[int]) -> None:
         raise InvalidReplicaAssignmentError(
             f"the assignment {_listed(replicas)} of topic {topic!r} names brokers that are not registered: "
             f"{_listed(unknown)}; registered are {_listed(sorted(brokers))}"
+        )
+    hosts = draft.image.hosts()
+    if hosts.surplus(replicas) > hosts.surplus(present):
+        host = next(hosts.of(replica) for replica in replicas if hosts.shares(replica, replicas))
+        sharing = [replica for replica in replicas if hosts.of(replica) == host]
+        raise InvalidReplicaAssignmentError(
+            f"the assignment {_listed(replicas)} of topic {topic!r} has several replicas on host {host!r} (brokers "
+            f"{_listed(sharing)}): choose brokers on different hosts; `ottla cluster describe` shows them"
         )
 
 

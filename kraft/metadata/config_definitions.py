@@ -213,7 +213,8 @@ class BrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=dotted):
             ge=1,
             le=32767,
             description="The replication factor of topics that are created without one. A cluster that is "
-            "formed with three or more voters starts with 3.",
+            "formed with three or more voters starts with 3. If voters share hosts, a topic gets at most one replica "
+            "per host.",
         ),
     ] = 1
     follower_replication_throttled_rate: Annotated[
@@ -348,7 +349,7 @@ class BrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=dotted):
             ge=1,
             le=32767,
             description="The replication factor of `__consumer_offsets` and `__delayed_records`. A cluster with "
-            "fewer brokers uses the number of its brokers.",
+            "fewer hosts uses the number of its hosts.",
         ),
     ] = 3
     offsets_topic_segment_bytes: Annotated[

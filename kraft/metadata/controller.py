@@ -34,7 +34,6 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.RegisterBrokerRequest: brokers.register,
     q.FenceBroker: brokers.fence,
     q.SettleBroker: brokers.settle,
-    q.CreateTopics: topics.create_topics,
     q.DeleteTopics: topics.delete_topics,
     q.CreatePartitions: topics.create_partitions,
     q.AlterConfigs: configs.alter_configs,
@@ -97,6 +96,8 @@ class Controller:
             return brokers.check_safe_to_stop(draft, request, voters)
         if isinstance(request, q.UnregisterBrokerRequest):
             return brokers.unregister(draft, request, voters)
+        if isinstance(request, q.CreateTopics):
+            return topics.create_topics(draft, request, voters)
         if isinstance(request, q.AlterUserScramCredentials):
             return scram_changes.alter_credentials(draft, request, self._secrets)
         return _HANDLERS[type(request)](draft, request)

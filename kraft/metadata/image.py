@@ -12,6 +12,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ottla.hosts import Hosts
 from ottla.kraft.metadata.acls import Acls, each_acl
 from ottla.kraft.metadata.records import (
     CLUSTER,
@@ -170,6 +171,10 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     def broker(self, node_id: int) -> BrokerRegistration | None:
         """Return the registration of a node id."""
         return self.brokers.get(node_id)
+
+    def hosts(self) -> Hosts:
+        """Return the hosts of the registered brokers."""
+        return Hosts({node_id: broker.host for node_id, broker in self.brokers.items()})
 
     def topic(self, key: str | UUID) -> TopicImage | None:
         """Return a topic by its name or its id."""

@@ -3,6 +3,8 @@
 The effect is that of Kafka's StripedReplicaPlacer. Each replica goes to the best broker by (alive, rack not yet used
 by this partition, low load, rarely a follower of this leader), with a random choice between equals. So if a broker
 fails, all others take over about the same number of its partitions.
+
+A host gets at most one replica of a partition. Among brokers with equally many leaders, the hosts take turns.
 """
 
 import random
@@ -10,6 +12,8 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
+
+from ottla.hosts import NO_HOSTS, Host, Hosts
 
 
 class UsableBroker(Struct, frozen=True):
@@ -23,14 +27,17 @@ class UsableBroker(Struct, frozen=True):
 class _Load:
     """The load of the partitions placed so far."""
 
-    def __init__(self, rng: random.Random) -> None:
+    def __init__(self, rng: random.Random, hosts: Hosts) -> None:
         self.rng = rng
+        self.hosts = hosts
+        self.host_leaders: Counter[Host] = Counter()
         self.leaders: Counter[int] = Counter()
         self.replicas: Counter[int] = Counter()
         self.first_followers: Counter[tuple[int, int]] = Counter()
 
     def add(self, replicas: Sequence[int]) -> None:
         self.leaders[replicas[0]] += 1
+        self.host_leaders[self.hosts.of(replicas[0])] += 1
         self.replicas.update(replicas)
         if len(replicas) > 1:
             self.first_followers[replicas[0], replicas[1]] += 1
@@ -41,6 +48,7 @@ class _Load:
             key=lambda broker: (
                 not broker.alive,
                 self.leaders[broker.node_id],
+                self.host_leaders[self.hosts.of(broker.node_id)],
                 self.replicas[broker.node_id],
                 self.rng.random(),
             ),
@@ -65,12 +73,13 @@ def place(
     replication_factor: int,
     rng: random.Random,
     existing: Iterable[Sequence[int]] = (),
+    hosts: Hosts = NO_HOSTS,
 ) -> list[tuple[int, ...]]:
     """Return the replicas of new partitions, preferred leader first; `existing` ones of the same topic count
     as load.
     """
-    assert 1 <= replication_factor <= len(brokers), (replication_factor, len(brokers))
-    load = _Load(rng)
+    assert 1 <= replication_factor <= hosts.count(broker.node_id for broker in brokers), (replication_factor, brokers)
+    load = _Load(rng, hosts)
     for replicas in existing:
         load.add(replicas)
     placed = []
@@ -85,10 +94,11 @@ def _place_one(brokers: Sequence[UsableBroker], replication_factor: int, load: _
     leader = load.best_leader(brokers)
     chosen = [leader.node_id]
     racks = Counter([leader.rack])
-    left = [broker for broker in brokers if broker is not leader]
+    left = brokers
     while len(chosen) < replication_factor:
+        used = load.hosts.of(chosen[-1])
+        left = [broker for broker in left if load.hosts.of(broker.node_id) != used]
         follower = load.best_follower(left, leader.node_id, racks)
         chosen.append(follower.node_id)
         racks[follower.rack] += 1
-        left.remove(follower)
     return tuple(chosen)

@@ -61,9 +61,9 @@ def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegist
     """Begin a reassignment, or replace the present one. Replicas that the present one was adding are removed at once,
     unless they are still wanted or are in the ISR or ELR.
     """
-    check_replicas(draft, wanted.topic, wanted.replicas)
     target = wanted.replicas
     original = [replica for replica in partition.replicas if replica not in partition.adding]
+    check_replicas(draft, wanted.topic, target, original)
     holders = partition.isr + partition.elr
     leaving = tuple(
         replica

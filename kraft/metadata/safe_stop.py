@@ -25,38 +25,44 @@ def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int], heard: Co
     heard: only these brokers are counted on, because one that has just failed is not fenced yet. None: all.
 
     A quorum or a partition that is too small to ever spare the node is no obstacle, because waiting would not help.
+
+    The nodes of a host stop together, so each waits until the cluster can spare them all. The node is also checked
+    alone: where replicas or voters share a host, the cluster may never spare the host, but one node at a time.
     """
+    host = draft.image.hosts().nodes_on_host_of(node_id)
     for broker in draft.delta.brokers().values():
-        if broker.in_controlled_shutdown and not broker.fenced and broker.node_id != node_id:
+        if broker.in_controlled_shutdown and not broker.fenced and broker.node_id not in host:
             return f"node {broker.node_id} is stopping"
-    others = draft.eligible - {node_id}
-    obstacle = _obstacle(draft, node_id, voters, others)
-    silent = frozenset() if heard is None else others.difference(heard)
-    if not obstacle and silent and _obstacle(draft, node_id, voters, others - silent):
-        return f"the controller waits for a heartbeat of {_nodes(silent)}"
-    return obstacle
+    for stopping in dict.fromkeys([host, frozenset([node_id])]):
+        others = draft.eligible - stopping
+        if obstacle := _obstacle(draft, stopping, voters, others):
+            return obstacle
+        silent = frozenset() if heard is None else others.difference(heard)
+        if silent and _obstacle(draft, stopping, voters, others - silent):
+            return f"the controller waits for a heartbeat of {_nodes(silent)}"
+    return ""
 
 
 def _nodes(node_ids: Collection[int]) -> str:
     return f"node{'s' * (len(node_ids) > 1)} {', '.join(map(str, sorted(node_ids)))}"
 
 
-def _obstacle(draft: Draft, node_id: int, voters: Collection[int], others: frozenset[int]) -> str:
-    majority = len(voters) // 2 + 1
-    if node_id in voters and len(others.intersection(voters)) < majority < len(voters):
-        return f"the metadata quorum would lose its majority: it lacks {_nodes(set(voters) - others - {node_id})}"
-    return _partition_obstacle(draft, node_id, others)
+def _obstacle(draft: Draft, stopping: frozenset[int], voters: Collection[int], others: frozenset[int]) -> str:
+    majority, staying = len(voters) // 2 + 1, set(voters) - stopping
+    if len(staying & others) < majority <= len(staying) < len(voters):
+        return f"the metadata quorum would lose its majority: it lacks {_nodes(staying - others)}"
+    return _partition_obstacle(draft, stopping, others)
 
 
-def _partition_obstacle(draft: Draft, node_id: int, others: frozenset[int]) -> str:
+def _partition_obstacle(draft: Draft, stopping: frozenset[int], others: frozenset[int]) -> str:
     first, count, lagging = "", 0, set[int]()
     for topic_id, number, partition in draft.partitions():
-        if node_id not in partition.isr:
+        if stopping.isdisjoint(partition.isr):
             continue
         in_sync = others.intersection(partition.isr)
-        if len(in_sync) < draft.facts(topic_id).min_isr < len(partition.replicas):
+        if len(in_sync) < draft.facts(topic_id).min_isr <= len(set(partition.replicas) - stopping):
             first, count = first or f"{draft.delta.topic_name(topic_id)}-{number}", count + 1
-            lagging.update(set(partition.replicas) - in_sync - {node_id})
+            lagging.update(set(partition.replicas) - in_sync - stopping)
     if not count:
         return ""
     partitions = first if count == 1 else f"{first} and {count - 1} more"

@@ -2,7 +2,7 @@
 another topic.
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from uuid import UUID
 
 from msgspec import structs
@@ -32,7 +32,7 @@ from ottla.kraft.metadata.topic_names import (
 )
 
 
-def create_topics(draft: Draft, request: CreateTopics) -> ControllerResult:
+def create_topics(draft: Draft, request: CreateTopics, voters: Collection[int]) -> ControllerResult:
     """Create topics; each one succeeds or fails by itself. With validate_only nothing is created."""
     taken = collision_keys(draft.delta.topic_names())
     created = []
@@ -42,7 +42,7 @@ def create_topics(draft: Draft, request: CreateTopics) -> ControllerResult:
             if draft.delta.topic_id(new.name) is not None:
                 raise TopicExistsError(f"topic {new.name!r} already exists")
             check_collision(new.name, taken)
-            created.append(_create(draft, new))
+            created.append(_create(draft, new, voters))
             taken.update(collision_keys([new.name]))
         except MetadataError as error:
             created.append(CreatedTopic(name=new.name, refusal=Refusal.of(error)))
@@ -50,12 +50,12 @@ def create_topics(draft: Draft, request: CreateTopics) -> ControllerResult:
     return ControllerResult([], reply) if request.validate_only else draft.result(reply)
 
 
-def _create(draft: Draft, new: NewTopic) -> CreatedTopic:
+def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopic:
     """Validate everything, then emit the records: a refused topic leaves no record behind."""
     resource = topic_resource(new.name)
     configs: Mapping[str, str] = normalised(resource, new.configs)
     check_together(structs.replace(draft.config_layers(), topic=configs))
-    replicas = _replicas(draft, new)
+    replicas = _replicas(draft, new, voters)
     topic_id = draft.new_uuid()
     draft.emit(Topic(name=new.name, topic_id=topic_id))
     for number, chosen in enumerate(replicas):
@@ -65,7 +65,7 @@ def _create(draft: Draft, new: NewTopic) -> CreatedTopic:
     return CreatedTopic(name=new.name, topic_id=topic_id, partitions=len(replicas), replication_factor=len(replicas[0]))
 
 
-def _replicas(draft: Draft, new: NewTopic) -> list[tuple[int, ...]]:
+def _replicas(draft: Draft, new: NewTopic, voters: Collection[int]) -> list[tuple[int, ...]]:
     if new.assignments:
         _check_by_hand(new)
         return assignments.check_manual(draft, new.name, new.assignments, len(new.assignments[0]))
@@ -76,6 +76,10 @@ def _replicas(draft: Draft, new: NewTopic) -> list[tuple[int, ...]]:
         partitions = broker_value(config_layers, "num.partitions")
     if factor <= 0:
         factor = broker_value(config_layers, "default.replication.factor")
+        if factor <= len(voters):
+            # A new cluster takes its default from the number of voters, before it knows that they share hosts. A host
+            # that has not registered yet never lowers the default.
+            factor = min(factor, draft.image.hosts().count({*voters, *draft.image.brokers}))
     return assignments.place_replicas(draft, new.name, partitions, factor)
 
 

@@ -36,8 +36,8 @@ class TransactionConfig(Struct, frozen=True, kw_only=True, rename=dotted):
         int,
         _REPLICAS,
         Meta(
-            description="The replication factor of `__transaction_state`. A cluster with fewer brokers uses the "
-            "number of its brokers."
+            description="The replication factor of `__transaction_state`. A cluster with fewer hosts uses the "
+            "number of its hosts."
         ),
     ] = 3
     transaction_state_log_min_isr: Annotated[

@@ -3,14 +3,14 @@
 from collections.abc import Iterable, Mapping
 
 GROWN = 3
-"""With this many brokers, topics can have three replicas, and one node may fail."""
+"""With this many hosts, topics can have three replicas, and one host may fail."""
 
 
 def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int]) -> list[str]:
     """Return recommendations, each with its command; none if nothing is to be done.
 
-    alive: the number of live brokers. configs: the settings for all brokers. replicas: the replica count of each
-    partition.
+    alive: the number of hosts with a live broker. configs: the settings for all brokers. replicas: the replica count
+    of each partition.
     """
     factor = int(configs["default.replication.factor"])
     advice = []
@@ -27,6 +27,16 @@ def growth_advice(alive: int, configs: Mapping[str, str], replicas: Iterable[int
             f"{factor} --wait` adds them."
         )
     return advice
+
+
+def host_advice(brokers: int, hosts: int, configs: Mapping[str, str]) -> list[str]:
+    """Report a default replication factor for which there are enough brokers, but too few hosts."""
+    factor = int(configs["default.replication.factor"])
+    if not hosts < factor <= brokers:
+        return []
+    return [
+        f"New topics cannot get {factor} replicas (default.replication.factor): that needs {factor} hosts, not {hosts}."
+    ]
 
 
 def level_advice(level: int, supported: Iterable[int]) -> list[str]:

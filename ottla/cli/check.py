@@ -24,7 +24,8 @@ def check(
     safe_to_stop: Annotated[
         int | None,
         typer.Option(
-            metavar="NODE", help="Check instead that no partition and no quorum needs this node. Nothing is stopped."
+            metavar="NODE",
+            help="Check instead that no partition and no quorum needs this node or its host. Nothing is stopped.",
         ),
     ] = None,
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,

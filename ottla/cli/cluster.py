@@ -25,7 +25,7 @@ Node = Annotated[int, typer.Argument(metavar="NODE")]
 
 @cluster_app.command(name="describe")
 def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
-    """Show the cluster id, the controller and the brokers."""
+    """Show the cluster id, the controller and the brokers, grouped by host."""
 
     async def work() -> Any:
         from ottla.client.admin import Admin
@@ -39,6 +39,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
         {
             "node_id": each.node_id,
             "address": f"{each.host}:{each.port}",
+            "host": each.broker_host,
             "rack": each.rack,
             "state": _state(each),
             "broker_epoch": each.broker_epoch,
@@ -73,18 +74,21 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
         f"cluster {found.cluster_id}  controller {controller}  metadata level {found.metadata_level}  "
         f"unclean elections {found.unclean_leader_elections}"
     )
+    columns = {
+        "NODE": "node_id",
+        "ADDRESS": "address",
+        "RACK": "rack",
+        "STATE": "state",
+        "EPOCH": "broker_epoch",
+        "VERSION": "version",
+    }
+    if any(broker["host"] for broker in brokers):
+        columns = {"HOST": "host"} | columns
     common.print_table(
-        ["NODE", "ADDRESS", "RACK", "STATE", "EPOCH", "VERSION"],
+        list(columns),
         [
-            (
-                each["node_id"],
-                each["address"],
-                each["rack"] or "-",
-                each["state"],
-                each["broker_epoch"],
-                each["version"] or "-",
-            )
-            for each in brokers
+            ["-" if broker[key] == "" else broker[key] for key in columns.values()]
+            for broker in sorted(brokers, key=lambda broker: broker["host"])
         ],
     )
     for each in brokers:
@@ -103,7 +107,8 @@ def _print_cluster(found: Any, brokers: Sequence[Mapping[str, Any]]) -> None:
 
 async def _advice(admin: "Admin", found: Any) -> list[str]:
     """Return no recommendations if the cluster has other problems or does not respond in time."""
-    from ottla.cli.advice import growth_advice, level_advice
+    from ottla.cli.advice import growth_advice, host_advice, level_advice
+    from ottla.client.maintenance.shared_hosts import hosts_of, placed_partitions, shared_host_warnings
     from ottla.v1 import admin_pb2
 
     if found.controller_id < 0 or found.stale:
@@ -115,11 +120,14 @@ async def _advice(admin: "Admin", found: Any) -> list[str]:
             topics = await admin.topics()
     except (TimeoutError, OttlaError):
         return []
-    return level_advice(found.metadata_level, [broker.max_metadata_level for broker in found.brokers]) + growth_advice(
-        sum(not each.fenced for each in found.brokers),
-        configs,
-        [len(set(one.replicas) - set(one.removing_replicas)) for topic in topics for one in topic.partitions],
-    )
+    brokers, hosts, partitions = found.brokers, hosts_of(found.brokers), placed_partitions(topics)
+    alive = hosts.count(broker.node_id for broker in brokers if not broker.fenced)
+    return [
+        *level_advice(found.metadata_level, [broker.max_metadata_level for broker in brokers]),
+        *growth_advice(alive, configs, [len(partition.replicas) for partition in partitions]),
+        *host_advice(len(brokers), hosts.count(broker.node_id for broker in brokers), configs),
+        *shared_host_warnings(brokers, partitions),
+    ]
 
 
 def _wrong_clock(node_id: int, off_ms: int) -> str:

@@ -69,9 +69,9 @@ def reassign(
         async with Admin(bootstrap) as admin:
             planned = moves is None
             wanted = await plan_moves(admin, topic, move_off, replication_factor) if planned else moves
-            rows = await _start_moves(admin, wanted or {})
+            rows = await start_moves(admin, wanted or {})
             if wait:
-                await _wait(admin, await _awaited(admin, rows, topic, planned=planned))
+                await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))
             return rows
 
     rows = common.run(work()) if wait else common.ask(work())
@@ -89,7 +89,8 @@ def _by_hand(topic: str, partition: int | None, replicas: str, *, cancel: bool) 
     return {(topic, partition): _ids(replicas)}
 
 
-async def _start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
+async def start_moves(admin: "Admin", moves: Moves) -> list[dict[str, Any]]:
+    """Start moves. Returns a row for each, with the reason if it was rejected."""
     answers = await admin.reassign_many(moves) if moves else []
     return [
         {
@@ -108,7 +109,9 @@ async def _awaited(
     """Return the moves to wait for, including earlier ones that the plan took into account."""
     waited_for = {(row["topic"], row["partition"]) for row in rows if not row["error"]}
     if planned:
-        waited_for |= {(row["topic"], row["partition"]) for row in await _ongoing(admin) if topic in ("", row["topic"])}
+        waited_for |= {
+            (row["topic"], row["partition"]) for row in await ongoing_moves(admin) if topic in ("", row["topic"])
+        }
     return waited_for
 
 
@@ -124,7 +127,7 @@ def _show(rows: Sequence[Mapping[str, Any]], *, cancel: bool, waited: bool, json
             echo(f"{name}: the move is cancelled")
         else:
             done = "is on" if waited else "moves to"
-            echo(f"{name} {done} {_text(row['replicas'])}")
+            echo(f"{name} {done} {id_list(row['replicas'])}")
     if not rows:
         echo("nothing to move")
     elif not cancel and not waited and not all(row["error"] for row in rows):
@@ -138,7 +141,7 @@ def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: 
         from ottla.client.admin import Admin
 
         async with Admin(bootstrap) as admin:
-            return await _ongoing(admin)
+            return await ongoing_moves(admin)
 
     rows = common.ask(work())
     if json:
@@ -151,9 +154,9 @@ def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: 
             [
                 (
                     f"{row['topic']}-{row['partition']}",
-                    _text(row["replicas"]),
-                    _text(row["adding"]) or "-",
-                    _text(row["removing"]) or "-",
+                    id_list(row["replicas"]),
+                    id_list(row["adding"]) or "-",
+                    id_list(row["removing"]) or "-",
                     f"{len(row['caught_up'])} of {len(row['adding'])}",
                 )
                 for row in rows
@@ -161,8 +164,8 @@ def reassignments(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: 
         )
 
 
-async def _ongoing(admin: "Admin") -> list[dict[str, Any]]:
-    """Use the topics, not the list of reassignments, because they include the ISR at the same moment."""
+async def ongoing_moves(admin: "Admin") -> list[dict[str, Any]]:
+    """Return the ongoing moves from the topics, which unlike the list of reassignments include the ISR."""
     return [
         {
             "topic": topic.name,
@@ -178,13 +181,14 @@ async def _ongoing(admin: "Admin") -> list[dict[str, Any]]:
     ]
 
 
-async def _wait(admin: "Admin", waited_for: set[tuple[str, int]]) -> None:
+async def wait_for_moves(admin: "Admin", waited_for: set[tuple[str, int]]) -> None:
+    """Wait, with a progress bar, until these partitions no longer move."""
     import asyncio
 
     with common.progress_bar("moving", len(waited_for)) as progress:
         left = waited_for
         while left:
-            moving = {(row["topic"], row["partition"]) for row in await _ongoing(admin)}
+            moving = {(row["topic"], row["partition"]) for row in await ongoing_moves(admin)}
             progress(len(left - moving))
             left = left & moving
             if left:
@@ -198,5 +202,6 @@ def _ids(text: str) -> list[int]:
         raise typer.BadParameter(f"{text!r} is not like 4,2,3", param_hint="--replicas") from None
 
 
-def _text(ids: Sequence[int]) -> str:
+def id_list(ids: Sequence[int]) -> str:
+    """Format node ids as --replicas takes them."""
     return ",".join(map(str, ids))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
+from ottla.client.maintenance.shared_hosts import placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
 from ottla.client.stray_logs import StrayLogCopy, find_stray_logs
 from ottla.errors import ErrorCode, OttlaError
@@ -80,6 +81,7 @@ class _Look:
             partitions = sum(len(topic.partitions) for topic in topics)
             self.waits_for = "the list of stray logs"
             warnings = _stray_logs((await find_stray_logs(admin)).copies)
+            warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)
             if TOPIC not in {topic.name for topic in topics}:

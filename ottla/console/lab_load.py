@@ -9,6 +9,7 @@ from functools import partial
 from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.errors import BrokerError
+from ottla.client.maintenance.shared_hosts import hosts_of
 from ottla.client.producer import Producer
 from ottla.clock import wall_ms
 from ottla.cluster.console.lab.load_messages import LOAD_TOPIC, LoadRequest, LoadSample
@@ -114,11 +115,13 @@ class LabLoads:
             if any(each.name == LOAD_TOPIC for each in await admin.topics()):
                 return
             nodes = len(self._bootstrap)
+            brokers = (await admin.describe_cluster()).brokers
+            hosts = hosts_of(brokers).count(broker.node_id for broker in brokers)
             try:
                 await admin.create_topic(
                     LOAD_TOPIC,
                     partitions=PARTITIONS_PER_NODE * nodes,
-                    replication_factor=min(nodes, 3),
+                    replication_factor=min(nodes, hosts, 3),
                     configs=TOPIC_CONFIGS,
                 )
             except BrokerError as error:

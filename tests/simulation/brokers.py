@@ -110,11 +110,16 @@ async def produce_once(broker: Broker, partition: int, batch: bytes) -> int:
     return results[0].base_offset
 
 
-def sdk_load(cluster: SimCluster) -> Load:
-    """Return an SDK producer for partition 0. The calling task's clients connect to this cluster from now on."""
+def connect_clients(cluster: SimCluster) -> str:
+    """Let the calling task's clients connect to this cluster from now on. Returns its bootstrap addresses."""
     CHANNELS.set(SimChannels(cluster))
     SEEDS.set(cluster.stream("clients"))
-    return Load(",".join(map(cluster.address, cluster.ids)), TOPIC, rate=40)
+    return ",".join(map(cluster.address, cluster.ids))
+
+
+def sdk_load(cluster: SimCluster) -> Load:
+    """Return an SDK producer for partition 0. The calling task's clients connect to this cluster from now on."""
+    return Load(connect_clients(cluster), TOPIC, rate=40)
 
 
 async def until_in_sync(cluster: SimCluster, partitions: int) -> None:

@@ -35,8 +35,9 @@ class PartitionCensus:
         return await self._results.get_result(None, image.position, partial(self._count, image))
 
     async def _count(self, image: MetadataImage) -> PartitionTotals:
-        offline, under_min, under = Counter[str](), Counter[str](), Counter[str]()
-        totals = PartitionTotals(PartitionFaults(offline, under_min, under), Counter(), Counter(), Counter(), Counter())
+        offline, under_min, under, shared = Counter[str](), Counter[str](), Counter[str](), Counter[str]()
+        faults, hosts = PartitionFaults(offline, under_min, under, shared), image.hosts()
+        totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter())
         async for topic, _, each in in_slices(image.partitions(), 50):
             totals.led[each.leader] += 1
             totals.preferred[each.preferred_leader] += 1
@@ -48,4 +49,6 @@ class PartitionCensus:
             elif len(each.isr) < len(each.replicas) - len(each.adding):
                 least = effective_min_isr(self._node.follower.min_insync_replicas(topic.name), len(each.replicas))
                 (under_min if len(each.isr) < least else under)[topic.name] += 1
+            elif hosts.surplus(each.target_replicas):
+                shared[topic.name] += 1
         return totals

@@ -46,6 +46,7 @@ class PartitionFaults(NamedTuple):
     offline: Mapping[str, int] = {}
     under_min_isr: Mapping[str, int] = {}
     under_replicated: Mapping[str, int] = {}
+    shared_host: Mapping[str, int] = {}
 
 
 class MetadataFacts(NamedTuple):
@@ -109,6 +110,10 @@ def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
     if faults.under_replicated:
         advice = "Another failure may make them unavailable. `ottla cluster check --wait 30s` waits for the replicas."
         yield _of_partitions("warning", faults.under_replicated, ("lacks a replica", "lack a replica"), advice)
+    if faults.shared_host:
+        advice = "These replicas would fail together. `ottla cluster describe` says how to separate them."
+        verbs = ("has several replicas on one host", "have several replicas on one host")
+        yield _of_partitions("warning", faults.shared_host, verbs, advice)
 
 
 def _of_partitions(level: ProblemLevel, topics: Mapping[str, int], verbs: tuple[str, str], advice: str) -> Problem:

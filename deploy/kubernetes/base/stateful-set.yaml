@@ -63,6 +63,9 @@ spec:
             - name: OTTLA_NODE_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            - name: OTTLA_BROKER_HOST
+              valueFrom:
+                fieldRef: {fieldPath: spec.nodeName}
           ports:
             - {name: http, containerPort: 8080}
             - {name: grpc, containerPort: 9090}

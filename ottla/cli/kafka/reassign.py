@@ -1,8 +1,10 @@
 """`ottla kafka-reassign-partitions`: moves partitions as described in a file."""
 
 import argparse
+import itertools
 import json
 import random
+from collections.abc import Collection
 from pathlib import Path
 from typing import Any
 
@@ -10,7 +12,6 @@ import typer
 
 from ottla.cli.kafka.options import IGNORED, one_of, parser, perform
 from ottla.cli.kafka.partitions import named, partitions_file
-from ottla.cli.kafka.throttles import throttle, unthrottle
 from ottla.cli.terminal import echo
 
 Partition = tuple[str, int]
@@ -96,6 +97,8 @@ def _as_file(replicas: dict[Partition, list[int]]) -> str:
 
 
 async def _execute(admin: Any, asked: argparse.Namespace) -> int:
+    from ottla.client.maintenance.throttles import throttle
+
     moves = _target_replicas(asked)
     now = await _replicas(admin, {topic for topic, _ in moves})
     before = {where: now[where] for where in moves if where in now}
@@ -104,6 +107,7 @@ async def _execute(admin: Any, asked: argparse.Namespace) -> int:
     if asked.throttle is not None:
         echo("Run --verify until the moves are complete, to remove the throttle.")
         await throttle(admin, before, moves, asked.throttle)
+        echo(f"The inter-broker throttle limit was set to {asked.throttle} B/s")
     answers = await admin.reassign_many(moves)
     refused = [each for each in answers if each.HasField("error")]
     for each in refused:
@@ -115,6 +119,8 @@ async def _execute(admin: Any, asked: argparse.Namespace) -> int:
 
 
 async def _verify(admin: Any, asked: argparse.Namespace) -> int:
+    from ottla.client.maintenance.throttles import unthrottle
+
     moves = _target_replicas(asked)
     under_way = {(each.topic, each.partition) for each in await admin.reassignments()}
     now = await _replicas(admin, {topic for topic, _ in moves})
@@ -131,8 +137,15 @@ async def _verify(admin: Any, asked: argparse.Namespace) -> int:
             )
         echo(says)
     if not under_way and not asked.preserve_throttles:
-        await unthrottle(admin, {topic for topic, _ in moves})
+        topics = sorted({topic for topic, _ in moves})
+        brokers = await unthrottle(admin, topics)
+        echo(f"\nClearing broker-level throttles on {_with_noun('broker', brokers)}")
+        echo(f"Clearing topic-level throttles on {_with_noun('topic', topics)}")
     return 0
+
+
+def _with_noun(noun: str, names: Collection[object]) -> str:
+    return f"{noun}{'' if len(names) == 1 else 's'} {','.join(map(str, names))}"
 
 
 def _listed(ids: list[int]) -> str:
@@ -162,16 +175,26 @@ async def _cancel(admin: Any, asked: argparse.Namespace) -> int:
 
 
 async def _generate(admin: Any, asked: argparse.Namespace) -> int:
-    """Propose replicas in round-robin order, starting at a random broker."""
+    """Propose replicas in round-robin order of the hosts and of their brokers, starting at a random host."""
+    from ottla.client.maintenance.shared_hosts import hosts_of
+
     now = await _replicas(admin, set(asked.topics_to_move_json_file))
     brokers = asked.brokers
     most = max(map(len, now.values()))
     if most > len(brokers):
         echo(f"{most} replicas need at least as many brokers; --broker-list has {len(brokers)}", err=True)
         return 1
-    first = random.randrange(len(brokers))
+    hosts = hosts_of((await admin.describe_cluster()).brokers)
+    turns = [
+        itertools.cycle([broker for broker in brokers if hosts.of(broker) == host])
+        for host in dict.fromkeys(map(hosts.of, brokers))
+    ]
+    if most > len(turns):
+        echo(f"{most} replicas need at least as many hosts; --broker-list has brokers on {len(turns)}", err=True)
+        return 1
+    first = random.randrange(len(turns))
     proposed = {
-        where: [brokers[(first + number + each) % len(brokers)] for each in range(len(now[where]))]
+        where: [next(turns[(first + number + each) % len(turns)]) for each in range(len(now[where]))]
         for number, where in enumerate(sorted(now))
     }
     echo(f"Current partition replica assignment\n{_as_file(now)}\n")

@@ -24,6 +24,7 @@ from ottla.cli import (
     kafka,
     local,
     reassign,
+    rebalance,
     records,
     recover,
     remove_member,
@@ -102,6 +103,7 @@ topics.app.command()(trim.trim)
 groups.app.command()(remove_member.remove_member)
 cluster.cluster_app.command("configs")(configs.broker_configs)
 cluster.cluster_app.command()(check.check)
+cluster.cluster_app.command()(rebalance.rebalance)
 cluster.cluster_app.command()(console.report)
 cluster.cluster_app.command()(unregister.unregister)
 app.add_typer(local.app, name="local")

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from ottla.client.maintenance.replica_placement import PlacedPartition, ReplicaPlacement, TooFewBrokersError
+from ottla.hosts import NO_HOSTS, Hosts
 
 
 def moves_off(
@@ -11,6 +12,7 @@ def moves_off(
     racks: Mapping[int, str],
     registered: Collection[int],
     everything: Iterable[PlacedPartition],
+    hosts: Hosts = NO_HOSTS,
 ) -> dict[tuple[str, int], list[int]]:
     """Return (topic, partition) -> new replicas, with `leaving` replaced by another broker.
 
@@ -19,7 +21,7 @@ def moves_off(
     balancing. Raises TooFewBrokersError.
     """
     staying = {broker: rack for broker, rack in racks.items() if broker != leaving}
-    room = ReplicaPlacement(staying, everything)
+    room = ReplicaPlacement(staying, everything, hosts)
     moves = {}
     for held in partitions:
         if leaving not in held.replicas:
@@ -33,10 +35,11 @@ def moves_off(
             elif gone not in registered and len(replicas) > 1:
                 replicas.remove(gone)
             else:
+                where = " on a host without a replica" if hosts.surplus(registered) else ""
                 raise TooFewBrokersError(
                     f"{held.topic}-{held.partition} has replicas on {','.join(map(str, held.replicas))} and there is "
-                    f"no other live broker for the one on node {gone}; start a node first, or reduce the replicas "
-                    f"with --replication-factor"
+                    f"no other live broker{where} for the one on node {gone}; start a node first, or reduce the "
+                    f"replicas with --replication-factor"
                 )
         moves[held.topic, held.partition] = replicas
     return moves

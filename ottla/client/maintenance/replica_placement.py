@@ -4,6 +4,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
+from ottla.hosts import Hosts
 
 
 class PlacedPartition(NamedTuple):
@@ -26,7 +27,8 @@ class ReplicaPlacement:
     racks: of the live brokers, "" for none. everything: all replicas of the cluster.
     """
 
-    def __init__(self, racks: Mapping[int, str], everything: Iterable[PlacedPartition]) -> None:
+    def __init__(self, racks: Mapping[int, str], everything: Iterable[PlacedPartition], hosts: Hosts) -> None:
+        self._hosts = hosts
         self._racks = racks
         self._load = dict.fromkeys(racks, 0)
         for held in everything:
@@ -35,10 +37,10 @@ class ReplicaPlacement:
                     self._load[broker] += 1
 
     def take(self, replicas: Collection[int]) -> int | None:
-        """Return a live broker for an additional replica, or None. Prefers a rack without a replica, then the broker
-        with the fewest replicas.
+        """Return a live broker on a host without a replica, or None. Prefers a rack without a replica, then the
+        broker with the fewest replicas.
         """
-        free = [broker for broker in self._load if broker not in replicas]
+        free = [broker for broker in self._load if broker not in replicas and not self._hosts.shares(broker, replicas)]
         if not free:
             return None
         chosen = min(free, key=lambda broker: (self._shares_rack(broker, replicas), self._load[broker], broker))
@@ -46,8 +48,8 @@ class ReplicaPlacement:
         return chosen
 
     def give_up(self, replicas: Sequence[int]) -> int:
-        """Return the replica to remove: a dead one, otherwise one that shares its rack, otherwise the one on the broker
-        with the most replicas.
+        """Return the replica to remove: a dead one, otherwise one that shares its host or its rack, otherwise the one
+        on the broker with the most replicas.
 
         The preferred leader stays while it is alive.
         """
@@ -56,6 +58,7 @@ class ReplicaPlacement:
             spare,
             key=lambda broker: (
                 broker not in self._load,
+                self._hosts.shares(broker, replicas),
                 self._shares_rack(broker, replicas),
                 self._load.get(broker, 0),
                 replicas.index(broker),

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from ottla.client.maintenance.replica_placement import PlacedPartition, ReplicaPlacement, TooFewBrokersError
+from ottla.hosts import NO_HOSTS, Hosts
 
 
 def moves_to_factor(
@@ -11,6 +12,7 @@ def moves_to_factor(
     racks: Mapping[int, str],
     registered: Collection[int],
     everything: Iterable[PlacedPartition],
+    hosts: Hosts = NO_HOSTS,
 ) -> dict[tuple[str, int], list[int]]:
     """Return (topic, partition) -> new replicas, for partitions without `factor` replicas.
 
@@ -18,7 +20,7 @@ def moves_to_factor(
     its broker may return, and is removed first. racks: of the live brokers, "" for none. everything: all replicas of
     the cluster, for balancing. Raises TooFewBrokersError.
     """
-    room = ReplicaPlacement(racks, everything)
+    room = ReplicaPlacement(racks, everything, hosts)
     moves = {}
     for held in partitions:
         replicas = [broker for broker in held.replicas if broker in registered]
@@ -26,6 +28,11 @@ def moves_to_factor(
             replicas.remove(room.give_up(replicas))
         while len(replicas) < factor:
             added = room.take(replicas)
+            if added is None and hosts.surplus(registered):
+                raise TooFewBrokersError(
+                    f"{held.topic}-{held.partition} cannot have {factor} replicas: every host with a live broker "
+                    f"already has one, and replicas never share a host; add hosts first, or use fewer replicas"
+                )
             if added is None:
                 raise TooFewBrokersError(
                     f"{held.topic}-{held.partition} cannot have {factor} replicas: {len(racks)} brokers are alive; "

@@ -71,5 +71,9 @@ def test_a_group_that_comes_before_the_brokers_waits_for_them() -> None:
     assert made(Lab(2, static=STATIC), comes_at=5) == (7, 3, "12345")
 
 
+def test_the_offsets_topic_has_one_replica_per_host() -> None:
+    assert made(Lab(4, static=STATIC, hosts="aabb"), comes_at=0) == (7, 2, "12345")
+
+
 def test_a_broker_that_never_comes_stops_no_group() -> None:
     assert made(Lab(2, static=STATIC), comes_at=0) == (7, 2, "12345")

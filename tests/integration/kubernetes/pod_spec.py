@@ -19,6 +19,7 @@ def environment_of(pod: Resource, config_map: Callable[[str], Resource]) -> dict
     """Return the container's variables. config_map: returns the ConfigMap with a name."""
     container, metadata = container_of(pod), pod["metadata"]
     fields = {"metadata.name": metadata["name"], "metadata.namespace": metadata["namespace"]}
+    fields["spec.nodeName"] = pod["spec"]["nodeName"]
     fields |= {f"metadata.labels['{name}']": value for name, value in metadata["labels"].items()}
     environment: dict[str, str] = {}
     for source in container["envFrom"]:

@@ -29,7 +29,9 @@ STOP_S = 30
 """How long a node may take to stop after its wait."""
 
 
-@pytest.fixture(scope="module", params=["", "pod-monitor", "tls", "pod-monitor tls external"], ids=repr)
+@pytest.fixture(
+    scope="module", params=["", "pod-monitor", "tls", "tls one-machine", "pod-monitor tls external"], ids=repr
+)
 def resources(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> list[Resource]:
     """The output of kustomize with some overlays, in another namespace than the default one."""
     folder = shutil.copytree(ROOT / MANIFESTS, tmp_path_factory.mktemp("manifests"), dirs_exist_ok=True)
@@ -50,7 +52,8 @@ def second_pod(resources: list[Resource]) -> tuple[Resource, NodeConfig]:
     """Return the pod that the StatefulSet would create for node 2, and the settings of that node."""
     template = of_kind(resources, "StatefulSet")[0]["spec"]["template"]
     labels = {**template["metadata"]["labels"], "apps.kubernetes.io/pod-index": "2"}
-    pod = {"metadata": {"name": "ottla-2", "namespace": NAMESPACE, "labels": labels}, "spec": template["spec"]}
+    spec = template["spec"] | {"nodeName": "machine-7"}
+    pod = {"metadata": {"name": "ottla-2", "namespace": NAMESPACE, "labels": labels}, "spec": spec}
     config_maps = {config_map["metadata"]["name"]: config_map for config_map in of_kind(resources, "ConfigMap")}
     environment = environment_of(pod, config_maps.__getitem__)
     assignments = [word.removeprefix("--set=") for word in arguments_of(pod, environment)[1:]]
@@ -73,6 +76,14 @@ def test_a_node_advertises_the_name_of_its_pod(resources: list[Resource]) -> Non
     for name, endpoint in endpoints.items():
         host = "ottla-2.example.org" if name.endswith("_EXTERNAL") else f"ottla-2.ottla-nodes.{NAMESPACE}.svc"
         assert (endpoint.host, endpoint.port) == (host, listeners(config)[name].port)
+
+
+def test_the_host_is_the_machine_unless_all_pods_may_share_one(
+    resources: list[Resource], request: pytest.FixtureRequest
+) -> None:
+    pod, config = second_pod(resources)
+    expected = ("", False) if "one-machine" in request.node.name else ("machine-7", True)
+    assert (config.broker_host, "affinity" in pod["spec"]) == expected
 
 
 def test_the_container_and_the_policies_have_exactly_the_ports_of_a_node(resources: list[Resource]) -> None:

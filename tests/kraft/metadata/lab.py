@@ -48,7 +48,10 @@ class Lab:
         seed: int = 1,
         static: Mapping[str, str] | None = None,
         racks: Mapping[int, str] | None = None,
+        hosts: str = "",
     ) -> None:
+        self.hosts = dict(enumerate(hosts, start=1))
+        """The host of each broker: one letter of the argument."""
         self.rng = random.Random(seed)
         self.controller = Controller(random.Random(seed + 1), static or {}, random.Random(seed + 2))
         self.image: MetadataImage = EMPTY_IMAGE
@@ -108,6 +111,7 @@ class Lab:
                     "PEER": BrokerEndpoint("host", 9100 + node_id),
                 },
                 rack=rack,
+                host=self.hosts.get(node_id, ""),
                 directory_id=directory_id or UUID(int=node_id),
                 clean_shutdown=clean_shutdown,
                 min_metadata_level=MIN_METADATA_LEVEL,

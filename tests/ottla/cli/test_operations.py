@@ -195,6 +195,10 @@ def _fewer_and_more_nodes(run: Operator, cluster: LocalCluster) -> None:
     run("local start 4")
     run("quorum add 4")
     run("topics reassign --replication-factor 3 --wait")
+    run.waits()
+    assert "replicas to copy" in run("cluster rebalance --dry-run")
+    assert "replicas to copy" in run("cluster rebalance --throttle 50000000")
+    assert '"copied_replicas": 0' in run("cluster rebalance --json")
     assert "metadata level 3" in run("cluster describe")
     run("cluster raise-level 3")
 

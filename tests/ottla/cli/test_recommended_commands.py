@@ -52,6 +52,10 @@ COMMANDS = {
     "ottla quorum recover": Recommended("ottla quorum recover", OPERATIONS),
     "ottla quorum remove {}": Recommended("ottla quorum remove 3", REFUSALS),
     "ottla cluster raise-level {}": Recommended("ottla cluster raise-level 3", OPERATIONS),
+    "ottla cluster rebalance": Recommended(
+        "ottla cluster rebalance",
+        "tests/simulation/test_hosts.py::test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them",
+    ),
     "ottla acls list": Recommended("ottla acls list"),
     # Transactions.
     "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),
