@@ -61,5 +61,5 @@ def test_brokers_list_their_api_versions(ottla: Ottla, kafka: str, cluster: Loca
         for each in (f"{node.kafka} (id: {node.node_id} rack: null isFenced: false) -> (", ")")
     ]
     assert "\tOffsetDelete(47): 0 [usable: 0]," in lines
-    assert "\tAddPartitionsToTxn(24): UNSUPPORTED," in lines
+    assert "\tShareFetch(78): UNSUPPORTED," in lines
     assert not [line for line in lines if "UNKNOWN" in line]
