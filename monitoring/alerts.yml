@@ -127,7 +127,7 @@ groups:
           summary: "{{ $labels.handler }} has given up records: `ottla dead-letters list {{ $labels.group }}` says why"
 
       - alert: OttlaNodeIsSlow
-        expr: histogram_quantile(0.9, sum by (instance, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25
+        expr: histogram_quantile(0.9, sum by (instance, node, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -86,8 +86,8 @@ def text(families: Iterable[Family]) -> str:
     return "".join(f"{line}\n" for family in families for line in _lines(family, openmetrics=False))
 
 
-async def render(families: Iterable[Family], *, openmetrics: bool) -> list[bytes]:
-    """Render at most SERIES_MAX series. The last one counts those that were left out."""
+async def render(families: Iterable[Family], *, openmetrics: bool, shared: str = "") -> list[bytes]:
+    """Render at most SERIES_MAX series. The last one counts those that were left out. shared: labels of all series."""
     slices: list[bytes] = []
     lines: list[str] = []
     shown = dropped = 0
@@ -97,7 +97,8 @@ async def render(families: Iterable[Family], *, openmetrics: bool) -> list[bytes
             lines += head
             head = []
             if shown < SERIES_MAX:
-                lines.append(f"{family.name}{sample.suffix}{sample.labels} {sample.value}")
+                both = f"{shared[:-1]},{sample.labels[1:]}" if shared and sample.labels else shared or sample.labels
+                lines.append(f"{family.name}{sample.suffix}{both} {sample.value}")
                 shown += 1
             else:
                 dropped += 1
@@ -106,16 +107,27 @@ async def render(families: Iterable[Family], *, openmetrics: bool) -> list[bytes
                 lines = []
                 await asyncio.sleep(0)
     if shown:
-        lines += _lines(_dropped(dropped), openmetrics)
+        lines += _lines(_dropped(dropped, shared), openmetrics)
     if openmetrics:
         lines.append("# EOF")
     slices.append(_joined(lines))
     return slices
 
 
-def _dropped(count: int) -> Family:
+async def merge_pages(pages: Iterable[bytes], *, openmetrics: bool) -> list[bytes]:
+    """Join rendered pages whose series differ in a label. Both formats need the series of a family in one place."""
+    families: dict[bytes, list[bytes]] = {}
+    for page in pages:
+        for family in (b"\n" + page.removesuffix(b"# EOF\n").rstrip()).split(b"\n# HELP ")[1:]:
+            meaning, type_line, series = family.split(b"\n", 2)
+            families.setdefault(type_line, [b"# HELP " + meaning, type_line]).append(series)
+        await asyncio.sleep(0)
+    return [b"\n".join([*lines, b""]) for lines in families.values()] + [b"# EOF\n"] * openmetrics
+
+
+def _dropped(count: int, shared: str) -> Family:
     meaning = f"Series left out because there are more than {SERIES_MAX}."
-    return one("ottla_metrics_dropped_series", MetricKind.GAUGE, meaning, count)
+    return Family("ottla_metrics_dropped_series", MetricKind.GAUGE, meaning, [Sample(shared, count)])
 
 
 def _lines(family: Family, openmetrics: bool) -> Iterator[str]:

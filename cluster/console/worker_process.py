@@ -36,9 +36,9 @@ from ottla.cluster.console.worker_protocol import (
     WorkerSettings,
     read_worker_frame,
 )
+from ottla.cluster.settings.cgroup_limits import memory_limit
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.masking_rules import parse_masking_rules
-from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError

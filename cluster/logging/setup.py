@@ -17,8 +17,15 @@ RECENT_LINES: deque[str] = deque(maxlen=300)
 """The last lines of this process's log, for `ottla cluster report`."""
 
 
-def configure(level: str, style: str) -> None:
-    """Log to standard error. level: debug, info, warning or error. style: text or json."""
+def configure(level: str, style: str, node_id: int | None = None) -> None:
+    """Log to standard error. level: debug, info, warning or error. style: text or json.
+
+    node_id: added to each line, for nodes that share their output.
+    """
+
+    def add_node(_logger: object, _level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
+        return event if node_id is None else {**event, "on_node": node_id}
+
     renderer: structlog.typing.Processor
     if style == "json":
         renderer = structlog.processors.JSONRenderer()
@@ -26,6 +33,7 @@ def configure(level: str, style: str) -> None:
         renderer = structlog.dev.ConsoleRenderer(colors=sys.stderr.isatty(), pad_event_to=36)
     structlog.configure(
         processors=[
+            add_node,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,

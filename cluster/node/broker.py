@@ -72,9 +72,9 @@ from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.cluster.services.transaction_admin import TransactionAdminService
 from ottla.cluster.services.transaction_markers import MarkerSender, MarkerWriter
 from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
-from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.kraft import recovery
@@ -396,7 +396,7 @@ class Broker:
             self.authorizer,
             self.environment.counters.consumers,
         )
-        self.deliveries = ConsumerRegistry(dependencies, memory_limit())
+        self.deliveries = ConsumerRegistry(dependencies, memory_share(self.config))
         self.pulls = PullService(
             self.deliveries, self.coordinators, self.groups, self.group_location, self.admin, self.rpc, self.authorizer
         )

@@ -21,9 +21,11 @@ from ottla.cluster.node.metrics_pages import ClusterMetrics, MetricsPage, NodeMe
 from ottla.cluster.node.node_console import NodeConsole
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
+from ottla.cluster.node.platform import HostMember
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
+from ottla.prometheus import labels
 from ottla.storage.disk import Disk
 from ottla.v1 import messaging_pb2 as pb
 
@@ -65,7 +67,7 @@ class HttpEndpoints:
             for listener in self.listeners:
                 tasks.create_task(listener.run_listener(site))
 
-    def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener]) -> None:
+    def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener], host: HostMember | None) -> None:
         """Add the pages and calls that need a broker, once the data directory is open."""
         kafka = list(listeners)
 
@@ -74,14 +76,17 @@ class HttpEndpoints:
 
         node = NodeSurvey(broker, disk, self.counters, connections)
         metrics = NodeMetrics(node, self._config.metrics_names)
+        node_label = labels(node=broker.node_id) if self._config.nodes_on_host > 1 else ""
         pages: dict[str, HttpPage] = {
             "/readyz": ReadyStatePage(broker.readiness) if self._hides_reasons else ReadyPage(broker.readiness),
             "/startupz": StartupPage(broker.readiness, hides_reason=self._hides_reasons),
-            "/metrics": MetricsPage(metrics),
+            "/metrics": MetricsPage(metrics, node_label),
             "/metrics/cluster": MetricsPage(ClusterMetrics(node, broker.survey)),
             "/metrics/targets": TargetsPage(broker.metadata),
-            "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey)),
+            "/public_metrics": MetricsPage(RedpandaMetrics(node, broker.survey), node_label),
         }
+        if host is not None:
+            pages |= host.share_pages(broker, pages)
         self.console.open_console(broker)
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)

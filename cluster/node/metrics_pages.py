@@ -94,7 +94,8 @@ class MetricsPage:
     than a few.
     """
 
-    def __init__(self, dialect: MetricNames) -> None:
+    def __init__(self, dialect: MetricNames, shared_labels: str = "") -> None:
+        self._shared_labels = shared_labels
         self._dialect = dialect
         self._writing = asyncio.Lock()
         self._written: HttpResponse | None = None
@@ -110,7 +111,7 @@ class MetricsPage:
             stale = now_s - self._written_s >= FRESH_S or wanted != self._written_for
             if self._written is None or stale:
                 families = await self._dialect.families(request.query)
-                body = await render(families, openmetrics=openmetrics)
+                body = await render(families, openmetrics=openmetrics, shared=self._shared_labels)
                 self._written = HttpResponse(200, OPENMETRICS if openmetrics else PLAIN, body)
                 self._written_s, self._written_for = now_s, wanted
             return self._written

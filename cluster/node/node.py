@@ -37,12 +37,13 @@ from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.node.node_access import NodeAccess
 from ottla.cluster.node.node_events import NodeEvents
 from ottla.cluster.node.node_security import NodeSecurity
-from ottla.cluster.node.platform import HostPlatform, Platform
+from ottla.cluster.node.platform import HostMember, HostPlatform, Platform
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
+from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.endpoints import (
     PEER,
     Endpoint,
@@ -52,7 +53,6 @@ from ottla.cluster.settings.endpoints import (
     open_to_network,
     parse_voters,
 )
-from ottla.cluster.settings.memory_limit import memory_limit
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.settings.security_protocols import insecure_listeners
@@ -77,10 +77,17 @@ class NodeListeners(NamedTuple):
 class Node:
     """One node in this process: `run_node` until `stop`."""
 
-    def __init__(self, config: NodeConfig, machine: Platform | None = None, process: LabProcess | None = None) -> None:
+    def __init__(
+        self,
+        config: NodeConfig,
+        machine: Platform | None = None,
+        process: LabProcess | None = None,
+        host: HostMember | None = None,
+    ) -> None:
         """machine: the host to run on; defaults to this one. process: lets the lab kill and pause the node, if it has
-        a process to itself. Raises ConfigurationError.
+        a process to itself. host: given if it is one of several nodes. Raises ConfigurationError.
         """
+        self._host = host
         self._process = process
         self._config = config
         self.security = NodeSecurity(config)
@@ -88,7 +95,7 @@ class Node:
         self.broker: Broker | None = None
         """The broker behind the listeners, once the data directory is open."""
         self._access: NodeAccess | None = None
-        self._request_memory = RequestMemory(memory_limit())
+        self._request_memory = RequestMemory(memory_share(config))
         self._signalled, self._stop_asked = asyncio.Event(), asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
@@ -142,7 +149,7 @@ class Node:
 
     def _bind(self, watch: HttpEndpoints) -> NodeListeners:
         """Bind the gRPC and Kafka listeners. Raises ListenerError."""
-        found, memory = NodeListeners([], [], watch.listeners), memory_limit()
+        found, memory = NodeListeners([], [], watch.listeners), memory_share(self._config)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
                 found.grpc.append(GrpcListener(endpoint, self.security.listeners[name], self._request_memory))
@@ -163,7 +170,7 @@ class Node:
     ) -> None:
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
-        watch.opened(broker, environment.disk, node_listeners.kafka)
+        watch.opened(broker, environment.disk, node_listeners.kafka, self._host)
         try:
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
@@ -205,6 +212,8 @@ class Node:
         await self._signalled.wait()
         if not self._stop_asked.is_set():
             await broker.stop_permission.wait(self._config.safe_stop_timeout_ms / 1000)
+            if self._host is not None:
+                await self._host.wait_for_turn_to_stop()
             self.stop()
 
     def stop(self) -> None:
@@ -241,6 +250,8 @@ class Node:
             ]
             if self._access is not None:
                 beside.append(tasks.create_task(self._access.run_access()))
+            if self._host is not None:
+                beside.append(tasks.create_task(self._host.resize_host(broker)))
             if watch.console.observer is not None:
                 beside.append(tasks.create_task(watch.console.observer.run_observer()))
             if self.security.peers is not None and not self.security.peers.migrates:
@@ -319,7 +330,7 @@ def grpc_services(
     log_service = GrpcLog(
         listener,
         GrpcProduce(broker.produce, broker.transactions, errors, broker.clock, requests, memory),
-        GrpcFetch(broker.fetch, errors, memory_limit()),
+        GrpcFetch(broker.fetch, errors, memory_share(broker.config)),
         broker.offsets,
         broker.producer_ids,
         broker.transactions,
@@ -343,7 +354,7 @@ def grpc_services(
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),
         GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
-        GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_limit()),
+        GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_share(broker.config)),
     )
     guards = listener, broker.authorizer, broker.quotas
     return guarded(log_service, *guards), guarded(admin, *guards), guarded(groups, *guards), guarded(messaging, *guards)

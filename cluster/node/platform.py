@@ -4,12 +4,15 @@ import asyncio
 import resource
 import shlex
 import stat
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
 
 from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
+from ottla.cluster.listeners.http.router import HttpPage
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
+from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
@@ -49,6 +52,26 @@ class SupervisedPlatform(Platform, Protocol):
 
     async def supervise(self, serving: asyncio.Event) -> None:
         """Run beside the node until cancelled. serving: set when the node has joined its cluster."""
+        ...
+
+
+class HostMember(Protocol):
+    """The duties of a node that `ottla server --nodes` has forked."""
+
+    def share_pages(self, broker: Broker, pages: Mapping[str, HttpPage]) -> dict[str, HttpPage]:
+        """Return the pages that cover all nodes of the host, by path. pages: this node's own."""
+        ...
+
+    async def resize_host(self, broker: Broker) -> None:
+        """Change the number of the host's nodes, if that was asked for. Raises ConfigurationError, OSError."""
+        ...
+
+    async def wait_for_turn_to_stop(self) -> None:
+        """Return when the other nodes of the host no longer need this one."""
+        ...
+
+    def report_failure(self, error: BaseException) -> None:
+        """Report why the node ends."""
         ...
 
 

@@ -7,6 +7,7 @@ import signal
 import sys
 import traceback
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
@@ -15,12 +16,16 @@ from ottla.node_log import get_logger
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 
 if TYPE_CHECKING:
-    from ottla.cluster.node.platform import SupervisedPlatform
+    from ottla.cluster.node.platform import HostMember, SupervisedPlatform
+    from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 
 log = get_logger("node")
 
+# The fields of /proc/self/stat with the memory of the command line, counted from the process state (proc(5)).
+_ARGUMENTS_START, _ARGUMENTS_END = 45, 46
 
-def load_modules() -> None:
+
+def load_modules(*, to_fork: bool = False) -> None:
     """Import everything that a node needs. A process that forks nodes does this once for all of them."""
     # Loaded modules are never garbage.
     gc.disable()
@@ -32,7 +37,11 @@ def load_modules() -> None:
         import ottla.cluster.logging.setup
         import ottla.cluster.node.killable_process
         import ottla.cluster.node.node
-        import ottla.storage.real_disk  # noqa: F401
+        import ottla.storage.real_disk
+
+        if to_fork:
+            # A node imports this only if it has a console. Imported here, it is shared by all nodes.
+            import ottla.cluster.node.node_sampling  # noqa: F401
     finally:
         gc.enable()
 
@@ -43,15 +52,26 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     config: the node's file. assignments: KEY=VALUE, which override the file and the environment. platform: replaces
     this host in chaos tests. Raises ConfigurationError, or OSError when the settings cannot be read.
     """
+    from ottla.cluster.settings.node_config import SettingsSources
+
+    sources = SettingsSources(config, os.environ, assignments)
+    run_configured_node(sources, sources.load_config(), platform)
+
+
+def run_configured_node(
+    sources: "SettingsSources",
+    settings: "NodeConfig",
+    platform: "SupervisedPlatform | None" = None,
+    host: "HostMember | None" = None,
+) -> NoReturn:
+    """Like `run_node`, with settings that are already loaded. host: given if the node has a parent."""
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure
-    from ottla.cluster.settings.node_config import SettingsSources
     from ottla.concurrency import run_until_first_ends
 
-    sources = SettingsSources(config, os.environ, assignments)
-    settings = sources.load_config()
-    configure(settings.log_level, settings.log_format)
+    configure(settings.log_level, settings.log_format, None if host is None else settings.node_id)
+    report_failure = partial(report, log_format=settings.log_format) if host is None else host.report_failure
 
     return_long_blocks()
     load_modules()
@@ -61,11 +81,11 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     from ottla.cluster.node.node import Node
 
     async def main() -> None:
-        process = KillableProcess(config, assignments)
+        process = KillableProcess(sources.file, sources.assignments)
         try:
-            node = Node(settings, platform, process)
+            node = Node(settings, platform, process, host)
         except OttlaError as error:
-            report(error, settings.log_format)
+            report_failure(error)
             _exit(1)
         loop = asyncio.get_running_loop()
         if node.security.tls_counters:
@@ -82,7 +102,7 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
             supervision = [] if platform is None else [platform.supervise(node.serving)]
             await run_until_first_ends(node.run_node(), collect_often(), return_free_pages(), *supervision)
         except Exception as error:  # noqa: BLE001 - any error is reported to the user
-            report(error, settings.log_format)
+            report_failure(error)
             _exit(1)
         _exit(0)
 
@@ -91,14 +111,20 @@ def run_node(config: Path | None, assignments: Sequence[str], platform: "Supervi
     raise AssertionError("the process must end with its node")
 
 
-def report(error: BaseException, log_format: str) -> None:
-    """Report why the node ends: in the log if it has a machine-readable format, otherwise on standard error."""
+def exit_reason(error: BaseException) -> tuple[BaseException, str]:
+    """Return the error that has ended a node, without its exception groups, and its message."""
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
-    expected = isinstance(error, OttlaError | OSError)
     reason = str(error) or type(error).__name__
     if isinstance(error, LogDamagedError | UnreadableFileError) and REPLACE_DIRECTORY not in reason:
         reason = f"{reason}. {REPLACE_DIRECTORY}"
+    return error, reason
+
+
+def report(error: BaseException, log_format: str) -> None:
+    """Report why the node ends: in the log if it has a machine-readable format, otherwise on standard error."""
+    error, reason = exit_reason(error)
+    expected = isinstance(error, OttlaError | OSError)
     if log_format == "json":
         log.error("node exits", reason=reason, exc_info=None if expected else error)
     elif expected:
@@ -116,3 +142,16 @@ def _exit(exit_code: int) -> NoReturn:
     sys.stdout.flush()
     sys.stderr.flush()
     os._exit(exit_code)
+
+
+def set_title(title: str) -> None:
+    """Set the title that `ps` shows, truncated to the length of the old command line."""
+    import ctypes
+
+    Path("/proc/self/comm").write_text("ottla", encoding="ascii")
+    fields = Path("/proc/self/stat").read_text(encoding="ascii", errors="replace")
+    numbers = fields.rpartition(")")[2].split()
+    start, end = int(numbers[_ARGUMENTS_START]), int(numbers[_ARGUMENTS_END])
+    if start:
+        room = end - start
+        ctypes.memmove(start, os.fsencode(title)[: room - 1].ljust(room, b"\0"), room)

@@ -35,6 +35,8 @@ from ottla.secret import Secret
 from ottla.setting_names import intended_key
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
+NODES_FOLDER = "nodes"
+"""The folder in `log.dir` with the data directories of the host's additional nodes."""
 
 
 class SettingsNotAcceptedError(ConfigurationError):
@@ -109,6 +111,9 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "any free port if PEER is on loopback or has port 0.",
         ),
     ] = -1
+    node_port_step: Annotated[
+        int, Meta(ge=1, description="With `--nodes`, each node's ports are this much higher than the previous node's.")
+    ] = 3
     advertised_listeners: Annotated[
         str,
         Meta(
@@ -340,6 +345,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     """The given settings of Kafka that have no meaning here."""
     warnings: tuple[str, ...] = ()
     """Sentences about other settings that were given and have no effect."""
+    nodes_on_host: int = 1
+    """How many nodes `ottla server --nodes` runs with these settings."""
 
     @property
     def alone(self) -> bool:
@@ -358,8 +365,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         return msgspec.structs.replace(self, **changes)
 
 
-NOT_KEYS = ("static", "formation.defaults", "listener.overrides", "ignored.keys", "warnings")
-"""The fields of `NodeConfig` that collect other keys."""
+NOT_KEYS = ("static", "formation.defaults", "listener.overrides", "ignored.keys", "warnings", "nodes.on.host")
+"""The fields of `NodeConfig` that are not settings themselves."""
 _FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
 
 

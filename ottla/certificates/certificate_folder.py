@@ -32,6 +32,7 @@ from ottla.certificates.key_material import (
 from ottla.certificates.peer_names import CLUSTER_NAME, PeerName
 from ottla.certificates.pem_sources import PemText
 from ottla.certificates.secret_files import OWNER_ONLY, PUBLIC, replace_file
+from ottla.node_ids import host_node_ids
 from ottla.secret import Secret
 
 DAYS = 365
@@ -90,18 +91,25 @@ class CertificateFolder:
                 f"{self.folder} belongs to the cluster {existing}, not {cluster}: use another folder"
             )
 
-    def create_node(self, node_id: int, hosts: Iterable[str] = ()) -> None:
+    def create_node(self, node_id: int, hosts: Iterable[str] = (), nodes_per_host: int = 1) -> None:
         """Create both certificates of a node. hosts: the names and addresses by which clients reach it, besides
-        loopback. The certificate is replaced if it lacks one of them.
+        loopback. nodes_per_host: how many nodes share the certificates. A certificate that lacks a name is replaced.
         """
         node, peer = self.node_file(node_id), self.peer_file(node_id)
         present = alternative_names(_certificates(node)[0]) if node.exists() else []
         names = list(dict.fromkeys([*present, *map(_checked_host, hosts), *LOOPBACK]))
         if names != present:
             self._issue(node, "node", f"node{node_id}", names)
-        if not peer.exists():
-            name = PeerName(self._authority(self.peer_ca).organization, node_id)
-            self._issue(peer, "peer", f"peer{node_id}", [str(name)])
+        node_ids = host_node_ids(node_id, nodes_per_host)
+        for other in map(self.peer_file, node_ids[1:]):
+            if other.exists():
+                raise CertificateError(
+                    f"the host of node {node_id} would get the identity in {other}: run fewer nodes on it, or delete "
+                    f"that file if its node no longer exists"
+                )
+        if not peer.exists() or len(alternative_names(_certificates(peer)[0])) < nodes_per_host:
+            cluster = self._authority(self.peer_ca).organization
+            self._issue(peer, "peer", f"peer{node_id}", [str(PeerName(cluster, member)) for member in node_ids])
 
     def create_client(self, name: str) -> Path:
         """Create the certificate of a client, with the subject `CN=<name>`. Returns its file."""

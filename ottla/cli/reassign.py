@@ -31,7 +31,8 @@ def reassign(
     ] = "",
     cancel: Annotated[bool, typer.Option("--cancel", help="Cancel the ongoing move of --partition.")] = False,
     move_off: Annotated[
-        int | None, typer.Option("--move-off", metavar="NODE", help="Move all replicas away from this node.")
+        list[int] | None,
+        typer.Option("--move-off", metavar="NODE", help="Move all replicas away from this node. Can be repeated."),
     ] = None,
     replication_factor: Annotated[
         int | None,
@@ -56,7 +57,7 @@ def reassign(
     `ottla topics reassignments` shows the progress. Exit code 1 if a move was rejected.
     """
     moves = _by_hand(topic, partition, replicas, cancel=cancel)
-    if (moves is not None) + (move_off is not None) + (replication_factor is not None) != 1:
+    if (moves is not None) + bool(move_off) + (replication_factor is not None) != 1:
         raise typer.BadParameter(
             "use TOPIC, --partition and one of --replicas and --cancel; or --move-off NODE; or --replication-factor "
             "COUNT"
@@ -68,7 +69,7 @@ def reassign(
 
         async with Admin(bootstrap) as admin:
             planned = moves is None
-            wanted = await plan_moves(admin, topic, move_off, replication_factor) if planned else moves
+            wanted = await plan_moves(admin, topic, move_off or [], replication_factor) if planned else moves
             rows = await start_moves(admin, wanted or {})
             if wait:
                 await wait_for_moves(admin, await _awaited(admin, rows, topic, planned=planned))

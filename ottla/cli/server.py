@@ -1,5 +1,6 @@
 """`ottla server`: runs a node in the foreground."""
 
+import os
 from pathlib import Path
 from typing import Annotated
 
@@ -18,14 +19,37 @@ def server(
             "--set", metavar="KEY=VALUE", help="A setting, which overrides all other sources. Can be repeated."
         ),
     ] = None,
+    nodes: Annotated[
+        str | None,
+        typer.Option(
+            "--nodes",
+            metavar="auto|N",
+            help="Run N nodes on this host, because one node uses about one core. auto chooses N from the cores at the "
+            "first start. The number is stored in log.dir. Default: the stored number, or 1.",
+        ),
+    ] = None,
 ) -> None:
     """Run a node in the foreground.
 
     Settings come from these sources, and later ones override earlier ones: defaults, the --config file, the environment
     (OTTLA_NODE_ID=1 is node.id=1), --set. After SIGTERM or Ctrl-C, the node waits until the cluster can spare it (see
     safe.stop.timeout.ms), moves its leaderships, and stops. Each further signal skips the current step.
-    """
-    # Imported here, because other commands do not need it and should start fast.
-    from ottla.cluster.node.process import run_node
 
-    common.guarded(lambda: run_node(config, set_ or []))
+    With --nodes, node 2 gets the additional nodes 202, 203 and so on. Their ports rise in steps of node.port.step, and
+    their data is in log.dir/nodes. Example: ottla server --config node.toml --nodes auto
+    """
+    common.guarded(lambda: _run(config, set_ or [], nodes))
+
+
+def _run(file: Path | None, assignments: list[str], nodes: str | None) -> None:
+    # Imported here, because other commands do not need it and should start fast.
+    from ottla.cluster.node.process import run_configured_node
+    from ottla.cluster.settings.node_config import NODES_FOLDER, SettingsSources
+
+    sources = SettingsSources(file, os.environ, assignments)
+    config = sources.load_config()
+    if nodes is None and not os.access(Path(config.log_dir, NODES_FOLDER), os.F_OK):
+        run_configured_node(sources, config)
+    from ottla.cluster.host.parent import run_host
+
+    run_host(sources, config, nodes)

@@ -16,9 +16,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
-# The fields of /proc/self/stat with the memory of the command line, counted from the process state (proc(5)).
-_ARGUMENTS_START, _ARGUMENTS_END = 45, 46
-
 
 def can_fork() -> bool:
     """Return whether this process may be forked: on Linux, with one thread and without a running event loop."""
@@ -33,10 +30,7 @@ def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
     """Start a node that logs to `log`, and return its process id. extra: further `--set` options of `ottla server`."""
     from ottla.cluster.node.process import load_modules
 
-    load_modules()
-    # A node imports this only if it has a console. Imported here, it is shared by all nodes.
-    import ottla.cluster.node.node_sampling  # noqa: F401
-
+    load_modules(to_fork=True)
     for stream in (sys.stdout, sys.stderr):
         stream.flush()
     with log.open("ab") as output:
@@ -56,12 +50,12 @@ def fork_node(config: Path, log: Path, extra: Sequence[str]) -> int:
 
 def _become_node(config: Path, output: int, extra: Sequence[str], signals: set[int | signal.Signals]) -> NoReturn:
     """Run the node in the new process. Never returns, because no code of the parent may continue."""
-    from ottla.cluster.node.process import report, run_node
+    from ottla.cluster.node.process import report, run_node, set_title
 
     try:
         os.setsid()
         _replace_files(output)
-        _set_title(f"ottla {config.stem} {config.parent}")
+        set_title(f"ottla {config.stem} {config.parent}")
         signal.signal(signal.SIGINT, signal.default_int_handler)
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         signal.pthread_sigmask(signal.SIG_SETMASK, signals)
@@ -94,16 +88,3 @@ def _text(number: int) -> io.TextIOWrapper:
     """Open a file descriptor for line-buffered text."""
     raw = io.FileIO(number, "w", closefd=False)
     return io.TextIOWrapper(io.BufferedWriter(raw), encoding="utf-8", errors="backslashreplace", line_buffering=True)
-
-
-def _set_title(title: str) -> None:
-    """Set the title that `ps` shows, truncated to the length of the old command line."""
-    import ctypes
-
-    Path("/proc/self/comm").write_text("ottla", encoding="ascii")
-    fields = Path("/proc/self/stat").read_text(encoding="ascii", errors="replace")
-    numbers = fields.rpartition(")")[2].split()
-    start, end = int(numbers[_ARGUMENTS_START]), int(numbers[_ARGUMENTS_END])
-    if start:
-        room = end - start
-        ctypes.memmove(start, os.fsencode(title)[: room - 1].ljust(room, b"\0"), room)

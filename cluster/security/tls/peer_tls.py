@@ -9,7 +9,7 @@ from cryptography import x509
 
 from ottla.certificates.errors import CertificateError
 from ottla.certificates.key_material import KeyMaterial, alternative_names
-from ottla.certificates.peer_names import PeerName, peer_name_in
+from ottla.certificates.peer_names import PeerName, peer_names_in
 from ottla.certificates.pem_sources import PemTexts
 from ottla.cluster.security.tls.listener_tls import ListenerTls, LoadedTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings
@@ -31,12 +31,12 @@ class PeerTls(ListenerTls):
         super().__init__("PEER", _mutual(settings), is_grpc=True)
 
     def name_of(self, node_id: int) -> str:
-        """Return the name that the certificate of a node must have. It is also the principal of its connections."""
+        """Return the name that the certificate of a node must have."""
         return str(PeerName(self._cluster, node_id))
 
     def check_claim(self, principal: str, node_id: int) -> str | None:
-        """Return the reason to refuse a caller that claims this id, or None."""
-        if principal == self.name_of(node_id):
+        """Return the reason to refuse a caller that claims this id, or None. principal: its certificate's nodes."""
+        if self.name_of(node_id) in principal.split():
             return None
         return f"the caller claims to be node {node_id}, but its certificate is for {principal}"
 
@@ -55,14 +55,14 @@ class PeerTls(ListenerTls):
         await super().renew_certificates(settings and _mutual(settings))
 
     def _identify(self, certificate: x509.Certificate) -> str:
-        found = peer_name_in(alternative_names(certificate))
-        if found is None:
+        peers = peer_names_in(alternative_names(certificate))
+        if not peers:
             raise CertificateError(
                 "this is a peer listener, and the certificate names no node; clients use another port"
             )
-        if found.cluster != self._cluster:
-            raise CertificateError(f"the certificate is for {found}, but this is the cluster {self._cluster}")
-        return str(found)
+        if peers[0].cluster != self._cluster:
+            raise CertificateError(f"the certificate is for {peers[0]}, but this is the cluster {self._cluster}")
+        return " ".join(map(str, peers))
 
     def _load(self, settings: TlsSettings, texts: PemTexts) -> LoadedTls:
         loaded = super()._load(settings, texts)
@@ -73,12 +73,13 @@ class PeerTls(ListenerTls):
             )
         assert texts.chain is not None
         names = alternative_names(loaded.material.chain[0])
-        own = peer_name_in(names)
-        if own is None or own.node_id != self._node_id or self._cluster not in ("", own.cluster):
+        own = next((peer for peer in peer_names_in(names) if peer.node_id == self._node_id), None)
+        if own is None or self._cluster not in ("", own.cluster):
             wanted = PeerName(self._cluster or "<cluster>", self._node_id)
             raise CertificateError(
                 f"the certificate in {texts.chain.origin} must have the subject alternative name {wanted} and that of "
-                f"no other node; it has {', '.join(names) or 'none'}"
+                f"no node of another host; it has {', '.join(names) or 'none'}. For a host with several nodes, "
+                f"`ottla certs create --nodes-per-host` adds the names"
             )
         try:
             _connect_in_memory(_client_context(loaded.material), loaded.context, str(own))
@@ -90,9 +91,7 @@ class PeerTls(ListenerTls):
         return loaded
 
     def _use_certificates(self, loaded: LoadedTls) -> None:
-        own = peer_name_in(alternative_names(loaded.material.chain[0]))
-        assert own is not None
-        self._cluster = own.cluster
+        self._cluster = peer_names_in(alternative_names(loaded.material.chain[0]))[0].cluster
         self.client_context = _client_context(loaded.material)
         """The context for the next connection to a peer."""
         super()._use_certificates(loaded)

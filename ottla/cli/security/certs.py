@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
+from ottla.node_ids import NODES_PER_HOST_MAX
 
 app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates, without a CA of your own.")
 
@@ -22,6 +23,14 @@ def create(
     node: Annotated[
         list[int] | None, typer.Option(min=0, metavar="ID", help="Create those of this node. Can be repeated.")
     ] = None,
+    nodes_per_host: Annotated[
+        int,
+        typer.Option(
+            min=1,
+            max=NODES_PER_HOST_MAX,
+            help="Make each peer certificate valid for `ottla server --nodes` up to this number.",
+        ),
+    ] = 1,
     host: Annotated[
         list[str] | None,
         typer.Option(
@@ -49,7 +58,7 @@ def create(
     made = CertificateFolder(folder, days)
     made.create_authorities(cluster)
     for node_id in node_ids:
-        made.create_node(node_id, [each.replace("{node}", str(node_id)) for each in host or ()])
+        made.create_node(node_id, [each.replace("{node}", str(node_id)) for each in host or ()], nodes_per_host)
     for name in client or ():
         made.create_client(name)
     lines = [f"wrote {path}" for path in made.written] or ["all files exist already"]

@@ -1,4 +1,4 @@
-"""Plans the moves that remove all replicas from a broker. Pure."""
+"""Plans the moves that remove all replicas from some brokers. Pure."""
 
 from collections.abc import Collection, Iterable, Mapping
 
@@ -7,28 +7,29 @@ from ottla.hosts import NO_HOSTS, Hosts
 
 
 def moves_off(
-    leaving: int,
+    leaving: Collection[int],
     partitions: Iterable[PlacedPartition],
     racks: Mapping[int, str],
     registered: Collection[int],
     everything: Iterable[PlacedPartition],
     hosts: Hosts = NO_HOSTS,
 ) -> dict[tuple[str, int], list[int]]:
-    """Return (topic, partition) -> new replicas, with `leaving` replaced by another broker.
+    """Return (topic, partition) -> new replicas, with the `leaving` brokers replaced by others.
 
     Unregistered brokers are replaced, too, because an assignment must not name them; if no broker can take their place,
     they are only removed. racks: of the live brokers, "" for none. everything: all replicas of the cluster, for
     balancing. Raises TooFewBrokersError.
     """
-    staying = {broker: rack for broker, rack in racks.items() if broker != leaving}
+    staying = {broker: rack for broker, rack in racks.items() if broker not in leaving}
     room = ReplicaPlacement(staying, everything, hosts)
     moves = {}
     for held in partitions:
-        if leaving not in held.replicas:
+        replaced = [broker for broker in held.replicas if broker in leaving]
+        if not replaced:
             continue
         replicas = list(held.replicas)
         unregistered = [broker for broker in replicas if broker not in registered]
-        for gone in dict.fromkeys([leaving, *unregistered]):
+        for gone in dict.fromkeys([*replaced, *unregistered]):
             target = room.take([broker for broker in replicas if broker != gone])
             if target is not None:
                 replicas[replicas.index(gone)] = target

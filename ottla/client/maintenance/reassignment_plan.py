@@ -22,8 +22,8 @@ class NoSuchBrokerError(ClientError):
     code = ErrorCode.BROKER_ID_NOT_REGISTERED
 
 
-async def plan_moves(admin: Admin, topic: str, move_off: int | None, replication_factor: int | None) -> Moves:
-    """Plan the moves for one topic, or all (""), that empty a node or change the number of replicas.
+async def plan_moves(admin: Admin, topic: str, move_off: Sequence[int], replication_factor: int | None) -> Moves:
+    """Plan the moves for one topic, or all (""), that empty nodes or change the number of replicas.
 
     Ongoing moves count as complete. Raises TooFewBrokersError, NoSuchBrokerError.
     """
@@ -35,11 +35,10 @@ async def plan_moves(admin: Admin, topic: str, move_off: int | None, replication
     held = [each for each in everything if chosen is None or each.topic in chosen]
     if replication_factor is not None:
         return moves_to_factor(replication_factor, held, racks, registered, everything, hosts_of(brokers))
-    assert move_off is not None
     # An unregistered node may still have replicas.
-    if move_off not in {*registered}.union(*(each.replicas for each in everything)):
+    if unknown := {*move_off}.difference(registered, *(each.replicas for each in everything)):
         raise NoSuchBrokerError(
-            f"there is no node {move_off} in the cluster; there are {','.join(map(str, registered))}"
+            f"there is no node {min(unknown)} in the cluster; there are {','.join(map(str, registered))}"
         )
     return moves_off(move_off, held, racks, registered, everything, hosts_of(brokers))
 

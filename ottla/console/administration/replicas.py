@@ -50,8 +50,9 @@ class ReplicaOperations:
             raise InvalidRequestError(
                 f"a plan for {request.topic} needs exactly one of replication_factor and move_off"
             )
+        leaving = [] if request.move_off is None else [request.move_off]
         async with Admin(self._bootstrap) as admin:
-            moves = await plan_moves(admin, request.topic, request.move_off, request.replication_factor)
+            moves = await plan_moves(admin, request.topic, leaving, request.replication_factor)
         return PartitionMoves(request.topic, [PartitionMove(where[1], replicas) for where, replicas in moves.items()])
 
     @route("POST", "/topics/{topic}/reassignments")

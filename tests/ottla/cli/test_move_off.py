@@ -16,7 +16,7 @@ def _moves(
     racks: dict[int, str] = NO_RACKS,
     registered: Collection[int] = range(1, 9),
 ) -> dict[tuple[str, int], list[int]]:
-    return moves_off(leaving, held, racks, registered, held)
+    return moves_off([leaving], held, racks, registered, held)
 
 
 def test_the_replacement_takes_the_same_place_so_that_leaderships_stay_spread() -> None:
@@ -24,6 +24,11 @@ def test_the_replacement_takes_the_same_place_so_that_leaderships_stay_spread() 
         ("a", 0): [4, 2, 3],
         ("a", 1): [2, 4, 3],
     }
+
+
+def test_no_replica_moves_to_another_broker_that_leaves() -> None:
+    held = [PlacedPartition("a", 0, [1, 2]), PlacedPartition("b", 0, [1]), PlacedPartition("c", 0, [3, 4])]
+    assert moves_off([1, 2], held, NO_RACKS, NO_RACKS, held) == {("a", 0): [3, 4], ("b", 0): [3]}
 
 
 def test_partitions_without_the_broker_stay() -> None:

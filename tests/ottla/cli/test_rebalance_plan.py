@@ -75,7 +75,7 @@ def test_the_leaders_of_a_small_topic_are_on_different_hosts() -> None:
 
 def test_the_other_plans_keep_replicas_on_different_hosts() -> None:
     spread, shared = [PlacedPartition("t", 0, [0, 1, 2])], [PlacedPartition("t", 0, [0, 3, 1])]
-    assert moves_off(2, spread, NO_RACKS, NO_RACKS, spread, THREE_HOSTS) == {("t", 0): [0, 1, 5]}
+    assert moves_off([2], spread, NO_RACKS, NO_RACKS, spread, THREE_HOSTS) == {("t", 0): [0, 1, 5]}
     assert moves_to_factor(2, shared, NO_RACKS, NO_RACKS, shared, THREE_HOSTS) == {("t", 0): [0, 1]}
     with pytest.raises(TooFewBrokersError, match="never share a host"):
         moves_to_factor(4, spread, NO_RACKS, NO_RACKS, spread, THREE_HOSTS)

@@ -56,6 +56,11 @@ COMMANDS = {
         "ottla cluster rebalance",
         "tests/simulation/test_hosts.py::test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them",
     ),
+    "ottla server --nodes": Recommended("ottla server --nodes auto"),
+    "ottla certs create --nodes-per-host": Recommended(
+        "ottla certs create --nodes 3 --nodes-per-host 8",
+        "tests/integration/test_host_nodes.py::test_a_secure_cluster_needs_certificates_that_name_all_nodes",
+    ),
     "ottla acls list": Recommended("ottla acls list"),
     # Transactions.
     "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),
@@ -87,6 +92,10 @@ COMMANDS = {
     "ottla topics reassign --replication-factor {} --wait": Recommended(
         "ottla topics reassign --replication-factor 3 --wait",
         f"{STATES}::test_commands_recommended_for_a_grown_cluster_work",
+    ),
+    "ottla topics reassign --move-off {} --wait": Recommended(
+        "ottla topics reassign --move-off 102 --move-off 103 --wait",
+        "tests/integration/test_host_nodes.py::test_a_node_grows_and_shrinks_as_the_page_says",
     ),
     "ottla topics reassignments": Recommended("ottla topics reassignments"),
     # Groups, their retries and their dead letters.

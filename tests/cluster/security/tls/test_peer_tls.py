@@ -15,6 +15,7 @@ import pytest
 
 from ottla.certificates.authority import CLIENT, SERVER, Validity
 from ottla.certificates.certificate_folder import CertificateFolder
+from ottla.certificates.errors import CertificateError
 from ottla.cluster.peers.grpc_network import SERVICE
 from ottla.cluster.peers.grpc_relay import _grpc_address
 from ottla.cluster.peers.network import INTRODUCE, Peer, PeerGoneError, PeerRefusedError, PeerStream
@@ -26,7 +27,7 @@ from ottla.cluster.security.tls.peer_tls import PeerTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings
 from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.local.ports import free_base_port
-from tests.certificates import client_context, new_certificates
+from tests.certificates import certificate_in, client_context, new_certificates
 from tests.cluster.peers.test_grpc_network import unconfirmed_ms
 from tests.timeouts import LIMIT_S
 
@@ -107,6 +108,26 @@ def test_a_caller_cannot_claim_another_id(certs: CertificateFolder) -> None:
                 await open_tcp(tls_of(certs, 3), peer, port)
 
     asyncio.run(run())
+
+
+def test_a_host_can_claim_only_the_nodes_that_its_certificate_names(certs: CertificateFolder) -> None:
+    tls = tls_of(certs, 2)
+
+    def claims() -> list[int]:
+        principal = tls.principal_of(certificate_in(certs.peer_file(1)))
+        return [node_id for node_id in range(400) if tls.check_claim(principal, node_id) is None]
+
+    assert claims() == [1]
+    certs.create_node(1, nodes_per_host=3)
+    certs.create_node(1)
+    certs.renew_all()
+    assert claims() == [1, 102, 103]
+    certs.create_node(104)
+    with pytest.raises(CertificateError, match="peer104"):
+        certs.create_node(1, nodes_per_host=4)
+    certs.peer_file(1).write_bytes(signed_by_the_peer_ca(certs, tls.name_of(1), tls.name_of(202)))
+    with pytest.raises(CertificateError, match="names no node"):
+        claims()
 
 
 def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
