@@ -8,7 +8,7 @@ from crc32c import crc32c
 from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
 from ottla.records.errors import CorruptBatchError
 from ottla.records.transactions import Marker, marker_at
-from ottla.storage.disk import DiskFile
+from ottla.storage.disk import DiskFile, ReadAt
 
 SCAN_BYTES = 1024 * 1024
 SEEK_BYTES = 8 * 1024
@@ -33,7 +33,7 @@ class DamageError(Exception):
 
 
 def scan_batches(
-    file: DiskFile, position: int, stop: int, *, verify: bool, chunk_bytes: int = SCAN_BYTES
+    read: ReadAt, position: int, stop: int, *, verify: bool, chunk_bytes: int = SCAN_BYTES
 ) -> Iterator[tuple[int, BatchHeader]]:
     """Return (position, header) of the batches in [position, stop); `verify` checks their CRCs.
 
@@ -43,7 +43,7 @@ def scan_batches(
     while position < stop:
         at = position - origin
         if len(chunk) - at < HEADER_BYTES:
-            chunk, origin, at = _read(file, position, stop, chunk_bytes), position, 0
+            chunk, origin, at = read(position, min(chunk_bytes, stop - position)), position, 0
         try:
             header = parse_header(chunk, at)
         except CorruptBatchError as error:
@@ -55,7 +55,7 @@ def scan_batches(
         if verify:
             if len(chunk) - at < header.size:
                 length = max(chunk_bytes, header.size)
-                chunk, origin, at = _read(file, position, stop, length), position, 0
+                chunk, origin, at = read(position, min(length, stop - position)), position, 0
             if crc32c(chunk[at + CRC_FROM : at + header.size]) != header.crc:
                 raise DamageError(Damage(position, "CRC-32C does not match"))
         yield position, header
@@ -73,11 +73,7 @@ def read_marker(file: DiskFile, position: int, header: BatchHeader) -> Marker | 
     return marker_at(batch, 0, header)
 
 
-def _read(file: DiskFile, position: int, stop: int, length: int) -> memoryview:
-    return file.read(position, min(length, stop - position))
-
-
-def seek(file: DiskFile, start: tuple[int, int], stop: int, offset: int, *, contiguous: bool) -> tuple[int, int] | None:
+def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int, *, contiguous: bool) -> tuple[int, int] | None:
     """Return (base offset, position) of the first batch that ends at or after `offset`. start: the same pair for the
     batch at which the search begins.
 
@@ -85,7 +81,7 @@ def seek(file: DiskFile, start: tuple[int, int], stop: int, offset: int, *, cont
     """
     expected = start[0]
     # If gaps are allowed, only the CRC shows that a batch has a wrong last offset.
-    batches = scan_batches(file, start[1], stop, verify=not contiguous, chunk_bytes=SEEK_BYTES)
+    batches = scan_batches(read, start[1], stop, verify=not contiguous, chunk_bytes=SEEK_BYTES)
     for position, header in batches:
         if contiguous and header.base_offset != expected:
             raise DamageError(Damage(position, f"offset {header.base_offset} instead of {expected}"))

@@ -1,6 +1,6 @@
 """The Disk interface: all disk access in Ottla goes through it, so that the simulator can replace it.
 
-Appends and reads are synchronous (they use the page cache: about 20 us for 64 KB). Operations that wait for the
+Appends and `read_cached` are synchronous (about 20 us for 64 KB). Operations that wait for the
 device (`sync`, `write_atomic`, removals) are awaited and never run on the event loop. All paths are relative to the
 disk's root, with `/` between names.
 """
@@ -15,6 +15,8 @@ from ottla.storage.errors import DiskFullError, TooManyFilesError
 from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
+ReadAt = Callable[[int, int], memoryview]
+"""`DiskFile.read` or `DiskFile.read_cached`."""
 
 
 class DiskFile(Protocol):
@@ -36,6 +38,10 @@ class DiskFile(Protocol):
 
     def read(self, position: int, length: int) -> memoryview:
         """Read up to `length` bytes from `position`; fewer at the end of the file. Raises OSError."""
+        ...
+
+    def read_cached(self, position: int, length: int) -> memoryview:
+        """Do the same as `read`, but raise BlockingIOError instead of waiting for the device."""
         ...
 
     def truncate(self, size: int) -> None:
@@ -113,6 +119,13 @@ class Disk(Protocol):
         """Run long work on this disk's files in a thread; nothing else may use the same files in the meantime.
 
         If cancelled, it still waits for the work to end. Raises the errors of the work.
+        """
+        ...
+
+    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+        """Run a job that reads a file, without delaying syncs. Meanwhile the file may grow or be closed.
+
+        Raises the errors of the job.
         """
         ...
 

@@ -1,5 +1,7 @@
 """Errors of partition logs."""
 
+from collections.abc import Awaitable, Callable
+
 from ottla.errors import ErrorCode, OttlaError
 
 REPLACE_DIRECTORY = (
@@ -69,3 +71,11 @@ class DataDirectoryError(OttlaError):
     """The data directory cannot be used: it is locked, not writable, or belongs to another node or cluster."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
+
+
+class NotCachedError(Exception):
+    """A read needs the disk. Await `load()`, and repeat the read with the same `DiskReads`."""
+
+    def __init__(self, load: Callable[[], Awaitable[None]]) -> None:
+        super().__init__()
+        self.load = load

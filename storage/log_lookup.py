@@ -3,22 +3,28 @@
 If timestamps do not increase, a lookup may have to read every batch of a segment, so it runs in steps.
 """
 
+from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from ottla.records.batch import HEADER_BYTES, BatchHeader, parse_header, validate_batch
+from ottla.records.batch import HEADER_BYTES, BatchHeader, validate_batch
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.batch_scan import DamageError, scan_batches
+from ottla.storage.disk import ReadAt
+from ottla.storage.disk_reads import BLOCKING, DiskReads, read_in_steps
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
-from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, Steps, WithJobs, run_steps_in_turn
+from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, WithJobs, run_steps_in_turn
 
 _EMPTY = memoryview(b"")
+STEP_BYTES = 256 << 10
+"""One step of a search reads this much."""
 MAX_BYTES_PER_STEP = 8 << 10
 """Compressed batches up to this size are decompressed on the event loop. They decompress to at most 8 MB, which takes
 less time than starting a thread.
@@ -42,14 +48,16 @@ class _Found(NamedTuple):
 Search = Callable[[], WithJobs[TimestampedOffset | None]]
 
 
-def read(log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool) -> memoryview:
+def read(
+    log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool, reads: DiskReads
+) -> memoryview:
     """Read whole batches, as PartitionLog.read describes."""
     if not log.log_start_offset <= offset <= log.log_end_offset:
         raise OffsetOutOfRangeError(
             f"{log.folder}: offset {offset} is outside {log.log_start_offset} to {log.log_end_offset}"
         )
     end = min(end_offset, log.log_end_offset)
-    if offset >= end:
+    if offset >= end or not (max_bytes or min_one_batch):
         return _EMPTY
     segments, epochs = log.segments, (log.epochs.epoch_at(offset), log.epochs.epoch_at(end - 1))
     try:
@@ -58,7 +66,12 @@ def read(log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_ba
             if segment.base_offset >= end:
                 break
             data = segment.read(
-                max(offset, segment.base_offset), max_bytes, end_offset=end, min_one=min_one_batch, epochs=epochs
+                max(offset, segment.base_offset),
+                max_bytes,
+                end_offset=end,
+                min_one=min_one_batch,
+                epochs=epochs,
+                reads=reads,
             )
             if len(data) or segment.end_offset > offset:
                 return data
@@ -67,13 +80,13 @@ def read(log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_ba
     return _EMPTY
 
 
-def aborted_transactions(log: LogState, start: int, end: int) -> list[AbortedTransaction]:
+def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
     """Return the aborted transactions of one read, as PartitionLog.aborted_transactions describes."""
     number = log.segment_index(end - 1)
     if start >= end or not log.segments[number].has_transactions:
         return []
     try:
-        index, still_open = log.segments[number].transactions(), log.producers.transactions.first_offsets
+        index, still_open = log.segments[number].transactions(reads), log.producers.transactions.first_offsets
         aborted = list(index.aborted_between(start, end))
         ended_later = {
             producer_id: first_offset
@@ -81,7 +94,7 @@ def aborted_transactions(log: LogState, start: int, end: int) -> list[AbortedTra
             if first_offset < min(end, still_open.get(producer_id, end))
         }
         while ended_later and (number := number + 1) < len(log.segments):
-            markers = log.segments[number].transactions().first_markers
+            markers = log.segments[number].transactions(reads).first_markers
             for producer_id in ended_later.keys() & markers.keys():
                 first_offset, (marker_offset, commit) = ended_later.pop(producer_id), markers[producer_id]
                 if not commit:
@@ -134,15 +147,16 @@ def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> Wit
             continue
         if segment.base_offset >= end_offset:
             break
+        yield from read_in_steps(segment.load_indexes)
         start = max(log.log_start_offset, segment.times.offset_before(timestamp_ms))
-        for count, (position, header) in enumerate(_headers(segment, start), 1):
-            if not count % BATCHES_PER_STEP:
-                yield None
+        headers = _Headers(segment, start)
+        while place := (yield from headers.next()):
+            position, header = place
             if header.base_offset >= end_offset:
                 break
             if header.max_timestamp < timestamp_ms:
                 continue
-            batch = _TimedBatch(segment, position, header)
+            batch = yield from read_in_steps(partial(_TimedBatch, segment, position, header))
             if batch.is_long:
                 yield batch
             for number, (offset, when) in enumerate(batch.times(), 1):
@@ -163,7 +177,7 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
         if place is None:
             return None
         header = place[2]
-        batch = _TimedBatch(*place)
+        batch = yield from read_in_steps(partial(_TimedBatch, *place))
         if batch.is_long:
             yield batch
         for number, (offset, when) in enumerate(batch.times(), 1):
@@ -174,7 +188,9 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
         passed.add(header.base_offset)
 
 
-def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> Steps[tuple[Segment, int, BatchHeader] | None]:
+def _largest_batch(
+    log: LogState, end_offset: int, passed: set[int]
+) -> WithJobs[tuple[Segment, int, BatchHeader] | None]:
     """Return the first batch with the largest timestamp in its header, except those in `passed`, whose records did not
     have it.
     """
@@ -184,10 +200,9 @@ def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> Steps[tu
             continue
         if segment.max_timestamp <= best:
             continue
-        first = _first_candidate(log, segment, end_offset, passed)
-        for count, (position, header) in enumerate(_headers(segment, first), 1):
-            if not count % BATCHES_PER_STEP:
-                yield
+        headers = _Headers(segment, (yield from _first_candidate(log, segment, end_offset, passed)))
+        while candidate := (yield from headers.next()):
+            position, header = candidate
             if header.next_offset > end_offset:
                 break
             if header.max_timestamp > best and header.base_offset not in passed:
@@ -195,31 +210,62 @@ def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> Steps[tu
     return place
 
 
-def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: set[int]) -> int:
+def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: set[int]) -> WithJobs[int]:
     """Return the offset from which to search for the batch with the largest timestamp in [log start, end_offset)."""
+    yield from read_in_steps(segment.load_indexes)
     hint = segment.times.largest_before(end_offset)
     start = max(log.log_start_offset, segment.base_offset)
     if hint is None or hint[1] < start or hint[1] in passed:
         return start
-    _, position = segment.locate(hint[1])
-    header = parse_header(segment.file.read(position, HEADER_BYTES))
-    return start if header.next_offset > end_offset else hint[1]
+    place = yield from _Headers(segment, hint[1]).next()
+    return start if place is None or place[1].next_offset > end_offset else hint[1]
 
 
-def _headers(segment: Segment, offset: int) -> Iterator[tuple[int, BatchHeader]]:
-    _, position = segment.locate(offset)
-    try:
-        yield from scan_batches(segment.file, position, segment.size, verify=False)
-    except DamageError as error:
-        raise LogDamagedError(f"{segment.path} is damaged: {error}") from error
+class _Headers:
+    """Reads the batch headers of a segment from an offset on."""
+
+    def __init__(self, segment: Segment, offset: int) -> None:
+        self._segment = segment
+        self._offset = offset
+        self._position: int | None = None
+        self._headers: deque[tuple[int, BatchHeader]] = deque()
+
+    def next(self) -> WithJobs[tuple[int, BatchHeader] | None]:
+        """Return the next position and header, or None at the end. Raises LogDamagedError, OSError."""
+        segment = self._segment
+        if not self._headers:
+            if self._position is None:
+                _, self._position = yield from read_in_steps(partial(segment.locate, self._offset))
+            elif self._position < segment.size:
+                yield None
+            scan = partial(self._scan, self._position, segment.size)
+            self._headers = yield from read_in_steps(lambda reads: reads.from_cache(segment, "headers", scan))
+            if not self._headers:
+                return None
+        position, header = self._headers.popleft()
+        self._position = position + header.size
+        return position, header
+
+    def _scan(self, start: int, stop: int, read: ReadAt) -> deque[tuple[int, BatchHeader]]:
+        headers: deque[tuple[int, BatchHeader]] = deque()
+        try:
+            for position, header in scan_batches(read, start, stop, verify=False, chunk_bytes=STEP_BYTES):
+                headers.append((position, header))
+                if len(headers) == BATCHES_PER_STEP or position + header.size + HEADER_BYTES > start + STEP_BYTES:
+                    break
+        except DamageError as error:
+            # The search may end before the damage. Otherwise the next scan begins there.
+            if not headers:
+                raise LogDamagedError(f"{self._segment.path} is damaged: {error}") from error
+        return headers
 
 
 class _TimedBatch:
     """The timestamps of one batch's records; a thread decompresses large batches. Raises LogDamagedError."""
 
-    def __init__(self, segment: Segment, position: int, header: BatchHeader) -> None:
+    def __init__(self, segment: Segment, position: int, header: BatchHeader, reads: DiskReads) -> None:
         self._header = header
-        self._packed = segment.file.read(position, header.size)
+        self._packed = reads.from_cache(segment, position, lambda read: read(position, header.size))
         self._data: bytes | None = None
         try:
             validate_batch(self._packed)

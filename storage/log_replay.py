@@ -31,7 +31,7 @@ def replay(
             producers.transactions.first_offsets.clear()
         _, begin = segment.locate(start)
         try:
-            batches = scan_batches(segment.file, begin, segment.size, verify=False)
+            batches = scan_batches(segment.file.read, begin, segment.size, verify=False)
             for count, (position, header) in enumerate(batches, 1):
                 if not count % BATCHES_PER_STEP:
                     yield

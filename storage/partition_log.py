@@ -14,6 +14,7 @@ from ottla.storage import log_append, log_lookup, log_maintenance, log_truncatio
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.compaction.compactor import CompactionResult, Compactor
 from ottla.storage.disk import Disk, shortage
+from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_append import AppendInfo, LeaderAppend
@@ -163,12 +164,12 @@ class PartitionLog:
         """Return the offset below which every transaction is decided: from the log start up to the high watermark."""
         return max(self._state.producers.transactions.last_stable_offset(high_watermark), self.log_start_offset)
 
-    def aborted_transactions(self, start: int, end: int) -> list[AbortedTransaction]:
+    def aborted_transactions(self, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
         """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
 
         Raises LogDamagedError, LogOfflineError.
         """
-        return log_lookup.aborted_transactions(self._state, start, end)
+        return log_lookup.aborted_transactions(self._state, start, end, reads)
 
     # Appends and reads.
 
@@ -201,13 +202,16 @@ class PartitionLog:
             return False
         return self._state.segments[-1].last_append_ms >= wall_ms
 
-    def read(self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True) -> memoryview:
+    def read(
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads = BLOCKING
+    ) -> memoryview:
         """Read whole batches from the one that contains `offset`, none that ends past `end_offset`; may be empty.
 
         Their CRCs were checked. The first batch may begin before `offset`. With `min_one_batch` it is returned even
-        if it exceeds `max_bytes`. Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.
+        if it exceeds `max_bytes`. reads: from `read_without_blocking`, which the event loop must use.
+        Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.
         """
-        return log_lookup.read(self._state, offset, max_bytes, end_offset, min_one_batch)
+        return log_lookup.read(self._state, offset, max_bytes, end_offset, min_one_batch, reads)
 
     def appended_since(self, when_ms: int) -> int:
         """Return an offset before which everything was appended earlier than this time, whatever the record timestamps

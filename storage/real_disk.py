@@ -26,19 +26,24 @@ T = TypeVar("T")
 FOLDER_MODE, FILE_MODE = 0o750, 0o640
 """Owner and group only: the logs hold records and SCRAM keys."""
 SYNC_THREADS = 4
+READ_THREADS = 8
+RECENT_BYTES = 8 << 20
+"""Where the file system cannot tell what is cached, this much at the end of a file counts as cached."""
+NO_WAIT = getattr(os, "RWF_NOWAIT", 0)
 SYNCFS_FROM_FILES = 9
 """From this many dirty files on, one `syncfs` is cheaper than an `fdatasync` for each (measured)."""
 
 
 class RealFile:
-    """An open file; its descriptor stays open while a sync uses it."""
+    """An open file; its descriptor stays open while a thread uses it."""
 
-    __slots__ = ("_closing", "_fd", "_path", "_pins", "_size")
+    __slots__ = ("_closing", "_fd", "_no_wait", "_path", "_pins", "_size")
 
     def __init__(self, path: str, fd: int) -> None:
         self._path = path
         self._fd = fd
         self._size = os.fstat(fd).st_size
+        self._no_wait = NO_WAIT
         self._pins = 0
         self._closing = False
 
@@ -84,6 +89,21 @@ class RealFile:
             return memoryview(data)
         return self._read_rest(data, position, length)
 
+    def read_cached(self, position: int, length: int) -> memoryview:
+        """Read from the page cache. Raises BlockingIOError if a part is not there, and OSError."""
+        if self._no_wait:
+            data = bytearray(max(0, min(length, self._size - position)))
+            try:
+                if os.preadv(self._usable(), (data,), position, self._no_wait) == len(data):
+                    return memoryview(data)
+            except OSError as error:
+                if error.errno not in (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL):
+                    raise
+                self._no_wait = 0
+        if not self._no_wait and position >= self._size - RECENT_BYTES:
+            return self.read(position, length)
+        raise BlockingIOError(errno.EAGAIN, "not in the page cache", self._path)
+
     def _read_rest(self, data: bytes, position: int, length: int) -> memoryview:
         parts = [data]
         got = len(data)
@@ -100,19 +120,19 @@ class RealFile:
         self._size = size
 
     def close(self) -> None:
-        """Close the descriptor, after the syncs that are using it."""
+        """Close the descriptor, after the threads that are using it."""
         self._closing = True
         self._close_if_free()
 
     def pin(self) -> int | None:
-        """Keep the descriptor open for a sync; returns None if the file is closed."""
+        """Keep the descriptor open for a thread; returns None if the file is closed."""
         if self._closing:
             return None
         self._pins += 1
         return self._fd
 
     def unpin(self) -> None:
-        """Release the descriptor after a sync."""
+        """Release the descriptor after `pin`."""
         self._pins -= 1
         self._close_if_free()
 
@@ -157,6 +177,8 @@ class RealDisk:
                 "can write to"
             ) from error
         self._threads = ThreadPoolExecutor(sync_threads, thread_name_prefix="disk")
+        self._read_threads = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="read")
+        self._read_slots = asyncio.Semaphore(READ_THREADS)
         self._background = BackgroundThread()
         self._name_changes: dict[str, int] = {}
         self._names_synced: dict[str, int] = {}
@@ -166,6 +188,7 @@ class RealDisk:
     def close_disk(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
         self._threads.shutdown(wait=True)
+        self._read_threads.shutdown(wait=True)
         self._background.stop_thread()
         if self._root_fd >= 0:
             os.close(self._root_fd)
@@ -278,6 +301,17 @@ class RealDisk:
     async def work(self, job: Callable[[], T]) -> T:
         """Run long work in a thread."""
         return await run_uncancelled(asyncio.get_running_loop().run_in_executor(self._threads, job))
+
+    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+        """Run a job that reads a file. It can be cancelled until it has a thread."""
+        assert isinstance(file, RealFile)
+        async with self._read_slots:
+            if file.pin() is None:
+                raise OSError(errno.EBADF, "the file is closed", file.path)
+            try:
+                return await run_uncancelled(asyncio.get_running_loop().run_in_executor(self._read_threads, job))
+            finally:
+                file.unpin()
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         """Run work that may take minutes in the background thread."""

@@ -1,6 +1,7 @@
 """A data file of a partition log, with its sparse indexes."""
 
 from collections.abc import Mapping
+from functools import partial
 from sys import maxsize
 
 import msgspec
@@ -18,7 +19,8 @@ from ottla.records.buffer import Buffer
 from ottla.records.transactions import Marker, marker_at
 from ottla.storage import checkpoint
 from ottla.storage.batch_scan import Damage, DamageError, read_marker, scan_batches, seek
-from ottla.storage.disk import Disk, DiskFile
+from ottla.storage.disk import Disk, DiskFile, ReadAt
+from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogDamagedError, UnreadableFileError
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
 from ottla.storage.indexes.offset_index import OffsetIndex
@@ -139,14 +141,19 @@ class Segment:
             self._transactions, self.has_transactions = TransactionIndex(), True
         self._transactions.add(header, marker)
 
-    def transactions(self) -> TransactionIndex:
+    def transactions(self, reads: DiskReads = BLOCKING) -> TransactionIndex:
         """Return the transaction index. Raises LogDamagedError, OSError.
 
         Once it was released, each call reads its file, so that memory does not grow with the length of the log.
         """
         if not self.has_transactions:
             return TransactionIndex()
-        return self._transactions or self._saved_transactions(self.size) or self._scan_transactions()
+        if self._transactions is None:
+            if saved := reads.from_thread(self, "txnindex", partial(self._saved_transactions, self.size)):
+                return saved
+            self._transactions = reads.from_thread(self, "transactions", partial(self._scan_transactions, self.size))
+            self.settled = False
+        return self._transactions
 
     def _saved_transactions(self, size: int) -> TransactionIndex | None:
         """Read the transaction index; None if it is missing, damaged or for another size of the segment."""
@@ -159,22 +166,21 @@ class Segment:
         saved_size, index = _transactions_decoder.decode(saved[1])
         return index if saved_size == size else None
 
-    def _scan_transactions(self) -> TransactionIndex:
+    def _scan_transactions(self, size: int) -> TransactionIndex:
         index = TransactionIndex()
         try:
-            for position, header in scan_batches(self.file, 0, self.size, verify=True):
+            for position, header in scan_batches(self.file.read, 0, size, verify=True):
                 if header.is_transactional:
                     index.add(header, read_marker(self.file, position, header))
         except DamageError as error:
             raise self._damaged(error.damage) from error
-        self._transactions, self.settled = index, False
         return index
 
     @property
     def index(self) -> OffsetIndex:
         """The offset index, which is loaded or rebuilt if it was released. Raises LogDamagedError, OSError."""
         if self._index is None:
-            self._load()
+            self.load_indexes(BLOCKING)
         assert self._index is not None
         return self._index
 
@@ -182,7 +188,7 @@ class Segment:
     def times(self) -> TimeIndex:
         """The time index, which is loaded or rebuilt if it was released. Raises LogDamagedError, OSError."""
         if self._times is None:
-            self._load()
+            self.load_indexes(BLOCKING)
         assert self._times is not None
         return self._times
 
@@ -192,7 +198,7 @@ class Segment:
         return 0 if self._index is None else len(self._index) * OFFSET_ENTRY_BYTES
 
     def read(
-        self, offset: int, max_bytes: int, *, end_offset: int, min_one: bool, epochs: tuple[int, int]
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one: bool, epochs: tuple[int, int], reads: DiskReads
     ) -> memoryview:
         """Read whole, undamaged batches from the one that contains `offset` or is the first after it; may be empty.
 
@@ -202,16 +208,11 @@ class Segment:
         position = self._cursors.get(offset, -1)
         expected: int | None = offset
         if position < 0:
-            found = self._seek(offset)
+            found = self._seek(offset, reads)
             if found is None:
                 return _EMPTY
             expected, position = found
-        length = min(max_bytes, self.size - position)
-        chunk = self.file.read(position, max(length, min(HEADER_BYTES, self.size - position)))
-        if min_one and len(chunk) >= HEADER_BYTES:
-            first = batch_size(chunk)
-            if first > len(chunk) and position + first <= self.size:
-                chunk = self.file.read(position, first)
+        chunk = reads.from_cache(self, position, partial(_read_chunk, position, self.size, max_bytes, min_one))
         verified = maxsize if self.verified is None else self.verified.after(position)
         used, following, damaged = whole_batches(
             chunk,
@@ -232,13 +233,13 @@ class Segment:
         self._cursors[following] = position + used
         return chunk[:used]
 
-    def locate(self, offset: int) -> tuple[int, int]:
+    def locate(self, offset: int, reads: DiskReads = BLOCKING) -> tuple[int, int]:
         """Return (base offset, position) of the batch that contains `offset` or is the first after it, or the segment's
         end.
 
         Raises LogDamagedError, OSError.
         """
-        return self._seek(offset) or (self.end_offset, self.size)
+        return self._seek(offset, reads) or (self.end_offset, self.size)
 
     def cut_point(self, offset: int) -> tuple[int, int]:
         """Return (end offset, position) after a truncation to `offset`: the end of the last batch that ends before
@@ -253,7 +254,7 @@ class Segment:
         # Start from a batch that certainly ends before `offset`, if there is one.
         start = self.index.floor(self.index.floor(offset)[0] - 1)[1]
         try:
-            for position, header in scan_batches(self.file, start, self.size, verify=True):
+            for position, header in scan_batches(self.file.read, start, self.size, verify=True):
                 if header.last_offset >= offset:
                     return end, position
                 end = header.next_offset
@@ -261,12 +262,14 @@ class Segment:
             raise self._damaged(error.damage) from error
         return end, self.size
 
-    def _seek(self, offset: int) -> tuple[int, int] | None:
+    def _seek(self, offset: int, reads: DiskReads) -> tuple[int, int] | None:
+        self.load_indexes(reads)
         start = self.index.floor(offset)
         if start[0] == offset:
             return start
+        job = partial(seek, start=start, stop=self.size, offset=offset, contiguous=not self.name.gaps)
         try:
-            return seek(self.file, start, self.size, offset, contiguous=not self.name.gaps)
+            return reads.from_cache(self, ("seek", offset), job)
         except DamageError as error:
             raise self._damaged(error.damage) from error
 
@@ -285,7 +288,7 @@ class Segment:
         epoch, stop = -1, self.file.size
         try:
             for verify, begin, end in ((False, 0, verify_from), (True, verify_from, stop)):
-                for position, header in scan_batches(self.file, begin, end, verify=verify):
+                for position, header in scan_batches(self.file.read, begin, end, verify=verify):
                     if self._misplaced(header) or header.partition_leader_epoch < epoch:
                         return Damage(position, f"offset {header.base_offset} is out of place")
                     epoch = header.partition_leader_epoch
@@ -328,7 +331,7 @@ class Segment:
         if self.has_transactions:
             self.settled = False
             if open_transactions is None:
-                self._scan_transactions()
+                self._transactions = self._scan_transactions(self.size)
             else:
                 self._transactions = transactions.truncated(self.end_offset, open_transactions)
         self.index.truncate(self.end_offset)
@@ -347,7 +350,7 @@ class Segment:
         known = self.times.largest_before(end)
         newest = known or (-1, -1)
         start = self.index.floor(newest[1])[1] if known else 0
-        batches = scan_batches(self.file, start, size, verify=False)
+        batches = scan_batches(self.file.read, start, size, verify=False)
         for count, (_, header) in enumerate(batches, 1):
             if not count % BATCHES_PER_STEP:
                 yield
@@ -402,13 +405,28 @@ class Segment:
         self._since_index = size - index.floor(self.end_offset)[1]
         return True
 
-    def _load(self) -> None:
-        end_offset, size, appended = self.end_offset, self.size, self.last_append_ms
-        transactions = self._transactions, self.has_transactions
-        loaded = self.load_saved() and (self.end_offset, self.size) == (end_offset, size)
-        self.last_append_ms = appended
-        damage = None if loaded else self.rescan(size)
-        self._transactions, self.has_transactions = transactions
-        if damage is not None and self.size < size:
-            raise self._damaged(damage)
-        self.end_offset, self.size = end_offset, size
+    def load_indexes(self, reads: DiskReads) -> None:
+        """Load or rebuild the offset and time indexes if they were released. Raises LogDamagedError, OSError."""
+        if self._index is None:
+            job = partial(self._read_indexes, self.end_offset, self.size)
+            self._index, self._times = reads.from_thread(self, "index", job)
+
+    def _read_indexes(self, end_offset: int, size: int) -> tuple[OffsetIndex, TimeIndex]:
+        # A second object for the same files, because this may run in a thread.
+        segment = Segment(self.disk, self._folder, self.name, self.file, self._interval)
+        if not segment.load_saved() or (segment.end_offset, segment.size) != (end_offset, size):
+            damage = segment.rescan(size)
+            if damage is not None and segment.size < size:
+                raise self._damaged(damage)
+            # The file may still have batches that were truncated.
+            segment.index.truncate(end_offset)
+            segment.times.truncate(end_offset)
+        return segment.index, segment.times
+
+
+def _read_chunk(position: int, size: int, max_bytes: int, min_one: bool, read: ReadAt) -> memoryview:
+    """Read at least a header, and with `min_one` the first batch, from a file of `size` bytes."""
+    chunk = read(position, min(max(max_bytes, HEADER_BYTES), size - position))
+    if min_one and len(chunk) >= HEADER_BYTES and len(chunk) < (first := batch_size(chunk)) <= size - position:
+        return read(position, first)
+    return chunk

@@ -6,11 +6,13 @@ They are closed and not written to. They stay until an operator deletes them.
 
 import asyncio
 from collections.abc import AsyncIterator
+from functools import partial
 from typing import NamedTuple
 
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records import stream
 from ottla.storage.disk import shortage
+from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import DiskFullError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
@@ -174,7 +176,9 @@ class StrayLogs:
                 start = max(offset, log.log_start_offset)
                 if start >= log.log_end_offset:
                     return b""
-                return bytes(log.read(start, READ_BYTES, end_offset=log.log_end_offset))
+                return bytes(
+                    await read_without_blocking(partial(log.read, start, READ_BYTES, end_offset=log.log_end_offset))
+                )
             finally:
                 await log.close_log(clean=False)
 

@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
 from ottla.cpu_threads import cpu_thread_slot
+from ottla.storage.errors import NotCachedError
 
 T = TypeVar("T")
 
@@ -25,8 +26,8 @@ class Job(Protocol):
 
 
 Steps = Generator[None, None, T]
-WithJobs = Generator[Job | None, None, T]
-"""Steps for `run_steps_in_turn`, which runs the jobs that they yield in a thread."""
+WithJobs = Generator[Job | NotCachedError | None, None, T]
+"""Steps for `run_steps_in_turn`, which runs the jobs and the reads that they yield in a thread."""
 
 BATCHES_PER_STEP = 256
 """The number of batch headers read in one step: well below a millisecond."""
@@ -105,6 +106,8 @@ async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) 
                 return end.value  # type: ignore[no-any-return]
             if job is None:
                 await yield_to_loop()
+            elif isinstance(job, NotCachedError):
+                await job.load()
             else:
                 if not has_turn:
                     await held.enter_async_context(cpu_thread_slot())

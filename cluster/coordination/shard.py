@@ -5,7 +5,7 @@ It loads the stored records, appends new decisions, and answers once they are co
 
 import asyncio
 from collections.abc import Iterator, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import count
 from typing import Any, Generic, TypeVar
 
@@ -37,7 +37,8 @@ from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.records.transactions import Marker
-from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.disk_reads import read_in_steps, read_without_blocking
+from ottla.storage.errors import BatchTooLargeError, NotCachedError
 from ottla.storage.log_append import LeaderAppend, MarkerAppend, TransactionalAppend
 
 log = get_logger("coordination")
@@ -78,9 +79,12 @@ class CoordinatorShard(Generic[MachineT]):
         """
         began_ms, end = self._clock.now_ms(), self.partition.log.log_end_offset
         steps, found = self._read(end), 0
-        step: int | None = 0
+        step: int | NotCachedError | None = 0
         while step is not None:
-            found += step
+            if isinstance(step, NotCachedError):
+                await step.load()
+            else:
+                found += step
             async with turn:
                 if self.closed.is_set():
                     return
@@ -98,11 +102,11 @@ class CoordinatorShard(Generic[MachineT]):
         tell = log.info if found else log.debug
         tell("coordinator loaded", partition=self.partition.name, records=found, took_ms=took_ms)
 
-    def _read(self, end: int) -> Iterator[int]:
+    def _read(self, end: int) -> Iterator[int | NotCachedError]:
         """Read everything before `end`, yielding the number of records after each step."""
         offset, taken, now = self.partition.log.log_start_offset, 0, self._now()
         while offset < end:
-            found = self.partition.read(offset, LOAD_BYTES, end_offset=end)
+            found = yield from read_in_steps(partial(self.partition.read, offset, LOAD_BYTES, end_offset=end))
             for producer_id, record in stored_records(found.batches):
                 self._load_record(producer_id, record, now)
                 taken += 1
@@ -166,9 +170,11 @@ class CoordinatorShard(Generic[MachineT]):
             raise CoordinatorLoadInProgressError(f"this node is still reading {self.partition.name}: try again")
         return self.machine
 
-    def read_value_at(self, offset: int) -> bytes | None:
+    async def read_value_at(self, offset: int) -> bytes | None:
         """Return the value of a committed record, or None when compaction has removed it. Raises the log's errors."""
-        found = self.partition.read(offset, 1, end_offset=self.partition.high_watermark)
+        found = await read_without_blocking(
+            partial(self.partition.read, offset, 1, end_offset=self.partition.high_watermark)
+        )
         for record in decode_batches(found.batches):
             if record.offset == offset:
                 return record.value

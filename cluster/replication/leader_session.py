@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Protocol
 
 import msgspec
@@ -28,7 +29,8 @@ from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.node_log import get_logger
-from ottla.storage.errors import BatchTooLargeError
+from ottla.storage.disk_reads import DiskReads, read_without_blocking
+from ottla.storage.errors import BatchTooLargeError, NotCachedError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
 # A new high watermark is not urgent: it is sent with the next records, or after this time.
@@ -41,7 +43,7 @@ class _Subscription(msgspec.Struct, eq=False):
     """One partition followed over this stream.
 
     next_offset: the first offset not sent yet. granted: the bytes that the follower still accepts to catch up.
-    waits_for_room: the follower accepts no records (`Subscribe`).
+    waits_for_room: the follower accepts no records (`Subscribe`). from_disk: the result of a read at `next_offset`.
     """
 
     number: int
@@ -50,6 +52,7 @@ class _Subscription(msgspec.Struct, eq=False):
     next_offset: int
     granted: int
     waits_for_room: bool
+    from_disk: LogRead | OttlaError | None = None
     sent_high_watermark: int = -1
     sent_log_start_offset: int = -1
     wake_data: Callable[[], None] = lambda: None
@@ -99,12 +102,15 @@ class LeaderSession:
         self._wake = asyncio.Event()
         self._bytes_in_flight = 0
         self._bytes_sent = 0
+        self._not_cached: dict[int, _Subscription] = {}
+        """The subscriptions that wait for the disk. The first one stays here until its records are sent."""
+        self._not_cached_changed = asyncio.Event()
         self._unreadable: dict[TopicIdPartition, str] = {}
 
     async def serve_follower(self) -> None:
         """Serve until the stream breaks: raises PeerGoneError, or msgspec's error for malformed data."""
         try:
-            await run_until_first_ends(self._receive(), self._send())
+            await run_until_first_ends(self._receive(), self._send(), self._read_from_disk())
         finally:
             for subscription in self._subscriptions.values():
                 subscription.detach()
@@ -214,6 +220,28 @@ class LeaderSession:
                 else:
                     await asyncio.sleep(0)
 
+    async def _read_from_disk(self) -> None:
+        """Read for one subscription at a time, while the others continue."""
+        while await self._not_cached_changed.wait():
+            self._not_cached_changed.clear()
+            subscription = next(iter(self._not_cached.values()), None)
+            if subscription is None or subscription.from_disk is not None:
+                continue
+            if (max_bytes := min(self._allowed(subscription), FRAME_BYTES)) <= 0:
+                self._end_disk_wait(subscription.number)
+                continue
+            read = partial(_read, subscription.partition, subscription.next_offset, max_bytes)
+            try:
+                subscription.from_disk = await read_without_blocking(read)
+            except OttlaError as error:
+                subscription.from_disk = error
+            if subscription.number in self._subscriptions:
+                self._mark_ready(subscription.number)
+
+    def _end_disk_wait(self, number: int) -> None:
+        if self._not_cached.pop(number, None) is not None:
+            self._not_cached_changed.set()
+
     def _next_frame(self) -> bytes | None:
         updates, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
         room = FRAME_BYTES
@@ -244,11 +272,8 @@ class LeaderSession:
         end = partition.log.log_end_offset
         if subscription.next_offset < end and not subscription.waits_for_room:
             catches_up = subscription.next_offset < state.high_watermark
-            most = self._allowed(subscription) if catches_up else PARTITION_BYTES
-            if most <= 0:
-                return None
             try:
-                read = _read(partition, subscription.next_offset, min(room, most))
+                read = self._next_batches(subscription, room)
             except OttlaError as error:
                 # The follower retries at once, so log this only once per session.
                 if self._unreadable.get(partition.identity) != str(error):
@@ -256,6 +281,8 @@ class LeaderSession:
                     log.error("replica read failed", partition=partition.name, error=str(error))
                 self._drop(number)
                 return PartitionData(number, 0, 0, error=error.code)
+            if read is None:
+                return None
             batches, subscription.next_offset = read.batches, read.next_offset
             if catches_up:
                 self._count(subscription, len(batches))
@@ -268,8 +295,27 @@ class LeaderSession:
         subscription.sent_log_start_offset = partition.log.log_start_offset
         return PartitionData(number, state.high_watermark, partition.log.log_start_offset, batches, times=times)
 
+    def _next_batches(self, subscription: _Subscription, room: int) -> LogRead | None:
+        """Return None while the subscription waits for the quota or the disk. Raises the errors of `_read`."""
+        if (read := subscription.from_disk) is not None:
+            subscription.from_disk = None
+            self._end_disk_wait(subscription.number)
+            if isinstance(read, OttlaError):
+                raise read
+            return read
+        if subscription.number in self._not_cached or (max_bytes := self._allowed(subscription)) <= 0:
+            return None
+        try:
+            return _read(subscription.partition, subscription.next_offset, min(room, max_bytes), DiskReads())
+        except NotCachedError:
+            self._not_cached[subscription.number] = subscription
+            self._not_cached_changed.set()
+            return None
+
     def _allowed(self, subscription: _Subscription) -> int:
-        """Return the catch-up bytes that may be sent now. At 0, the subscription waits for the quota."""
+        """Return the bytes that may be sent now. At 0, the subscription waits for the quota for catching up."""
+        if subscription.next_offset >= subscription.partition.high_watermark:
+            return PARTITION_BYTES
         most = PARTITION_BYTES if subscription.granted < 0 else subscription.granted
         if most and self._quota.slows(subscription.partition.identity):
             most = min(most, self._quota.left)
@@ -335,14 +381,15 @@ class LeaderSession:
         self._ready.pop(number, None)
         self._late.pop(number, None)
         self._slowed.leave(number)
+        self._end_disk_wait(number)
         if subscription is not None:
             subscription.detach()
             self._by_partition.pop(subscription.partition.identity, None)
 
 
-def _read(partition: Partition, offset: int, max_bytes: int) -> LogRead:
+def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -> LogRead:
     """Read batches that the stream can carry. Raises BatchTooLargeError and the log's errors."""
-    read = partition.read(offset, max_bytes, end_offset=partition.log.log_end_offset)
+    read = partition.read(offset, max_bytes, end_offset=partition.log.log_end_offset, reads=reads)
     if len(read.batches) > MAX_BATCH_BYTES:
         raise BatchTooLargeError(
             f"the batch at offset {offset} has {len(read.batches)} bytes, replicas accept {MAX_BATCH_BYTES}: "

@@ -1,12 +1,14 @@
 """Finds the record that a group reads next, for its lag. Many clients never commit an offset after a marker."""
 
 import asyncio
+from functools import partial
 
 from msgspec import Struct
 
 from ottla.cluster.replication.partition import Partition
 from ottla.records.batch import iter_headers
 from ottla.records.transactions import AbortedBatches
+from ottla.storage.disk_reads import DiskReads, read_without_blocking
 
 READ_BYTES = (1, 1, 4 << 10, *[128 << 10] * 64)
 """The reads of one search. Usually the first or the second batch ends it."""
@@ -31,8 +33,7 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
         offset = max(offset, partition.log.log_start_offset)
         if offset >= partition.high_watermark:
             break
-        batches, end = partition.read(offset, max_bytes, end_offset=partition.high_watermark)
-        aborted = AbortedBatches(partition.log.aborted_transactions(offset, end))
+        batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))
         for _, header in iter_headers(batches):
             offset = max(offset, header.base_offset)
             is_open = offset == partition.last_stable_offset
@@ -40,3 +41,10 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
                 return NextRecord(offset, header.base_timestamp, is_open)
         offset = max(offset, end)
     return NextRecord(offset)
+
+
+def _read(
+    partition: Partition, offset: int, max_bytes: int, reads: DiskReads
+) -> tuple[memoryview, int, AbortedBatches]:
+    batches, end = partition.read(offset, max_bytes, end_offset=partition.high_watermark, reads=reads)
+    return batches, end, AbortedBatches(partition.log.aborted_transactions(offset, end, reads))

@@ -20,6 +20,7 @@ from ottla.kraft.waiting import fail
 from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
 from ottla.storage.log_append import LeaderAppend
 from ottla.storage.log_truncation import TruncationPlan
@@ -239,7 +240,13 @@ class Partition:
         return done
 
     def read_to_high_watermark(
-        self, offset: int, max_bytes: int, *, min_one_batch: bool = True, only_stable: bool = False
+        self,
+        offset: int,
+        max_bytes: int,
+        *,
+        min_one_batch: bool = True,
+        only_stable: bool = False,
+        reads: DiskReads = BLOCKING,
     ) -> LogRead:
         """Read whole batches below the high watermark, or with `only_stable` below the last stable offset.
 
@@ -261,15 +268,17 @@ class Partition:
                 f"{self.high_watermark} (latest)"
             )
         end_offset = self.last_stable_offset if only_stable else self.high_watermark
-        return self.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
+        return self.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
 
-    def read(self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True) -> LogRead:
+    def read(
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads = BLOCKING
+    ) -> LogRead:
         """Read whole batches below `end_offset`, committed or not.
 
         With `min_one_batch`, the first batch may exceed `max_bytes`. Raises the log's errors.
         """
         try:
-            batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch)
+            batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
         except LogDamagedError as error:
             self.on_damage.run(self, offset, error)
             raise

@@ -16,10 +16,14 @@ from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.records.stream import end_offset
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
+from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
+from ottla.storage.errors import NotCachedError
 
 EMPTY = memoryview(b"")
 A_ROUND = 20
 """Number of partitions that are read before the event loop gets control."""
+DISK_BYTES_MAX, DISK_READS_MAX = 4 << 20, 8
+"""One fetch reads at most this much that is not cached. This bounds its duration, and its memory while it waits."""
 FILTERED_BATCHES_MAX = 500
 """A read from which aborted batches are removed ends after this many batches, which take a millisecond."""
 
@@ -109,9 +113,10 @@ class FetchService:
         *,
         min_one_batch: bool = True,
         reader: FetchClient = FROM_LEADER,
+        reads: DiskReads = BLOCKING,
     ) -> Fetched:
         """Read one partition without waiting. With `min_one_batch` it returns the first batch even above the limit.
-        Errors are returned, not raised.
+        Errors are returned, not raised. reads: from `read_without_blocking`.
         """
         try:
             partition = self._find(caller, "Fetch", request.topic, request.partition)
@@ -127,8 +132,9 @@ class FetchService:
                 min(max_bytes, request.max_bytes),
                 min_one_batch=min_one_batch,
                 only_stable=reader.isolation is not Isolation.READ_UNCOMMITTED,
+                reads=reads,
             )
-            aborted = partition.log.aborted_transactions(request.offset, next_offset)
+            aborted = partition.log.aborted_transactions(request.offset, next_offset, reads)
             if aborted and reader.isolation is Isolation.READ_COMMITTED:
                 batches, aborted = AbortedBatches(aborted).removed_from(batches, FILTERED_BATCHES_MAX), []
                 next_offset = end_offset(batches)
@@ -244,22 +250,23 @@ class _PartialFetch:
         self._requests = requests
         self._max_bytes = max_bytes
         self._reader = reader
-        self._found_bytes = 0
+        self._found_bytes = self._disk_bytes = self._disk_reads = 0
 
     def partition(self, request: FetchPosition) -> Partition:
         """Return the partition of a request. Raises the errors of FetchService.partition."""
         return self._handler.partition(self._caller, request.topic, request.partition)
 
-    def read_partition(self, index: int) -> None:
+    def read_partition(self, index: int, max_bytes: int, reads: DiskReads) -> None:
         """Read one partition, for the first time or again."""
         others = self._found_bytes - len(self.results[index].batches)
         # Return at least one batch in all: a batch above the limit must not block its reader forever.
         result = self._handler.read(
             self._caller,
             self._requests[index],
-            max(0, self._max_bytes - others),
+            max(0, min(max_bytes, self._max_bytes - others)),
             min_one_batch=not others,
             reader=self._reader,
+            reads=reads,
         )
         self.results[index] = result
         self._found_bytes = others + len(result.batches)
@@ -267,9 +274,23 @@ class _PartialFetch:
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
         for number, index in enumerate(indexes, 1):
-            self.read_partition(index)
+            if not self._read_from_cache(index):
+                await self._read_from_disk(index)
             if number % A_ROUND == 0:
                 await asyncio.sleep(0)
+
+    def _read_from_cache(self, index: int) -> bool:
+        try:
+            self.read_partition(index, self._max_bytes, DiskReads())
+        except NotCachedError:
+            return False
+        return True
+
+    async def _read_from_disk(self, index: int) -> None:
+        max_bytes = DISK_BYTES_MAX - self._disk_bytes if self._disk_reads < DISK_READS_MAX else 0
+        await read_without_blocking(partial(self.read_partition, index, max_bytes))
+        self._disk_reads += 1
+        self._disk_bytes += len(self.results[index].batches)
 
     def is_outdated(self, index: int) -> bool:
         """Whether a partition has changed since it was read."""
@@ -284,7 +305,7 @@ class _PartialFetch:
 
     def is_over(self, min_bytes: int) -> bool:
         """Whether there is enough data, or a result that the client must get now."""
-        return self._found_bytes >= min_bytes or any(each.urgent for each in self.results)
+        return self._found_bytes >= min_bytes or self._disk_reads > 0 or any(each.urgent for each in self.results)
 
 
 class _ChangedPartitions:

@@ -1,12 +1,14 @@
 """Subscriptions to partitions that one client reads continuously."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import NamedTuple
 
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient, Fetched, FetchPosition, FetchService
 from ottla.errors import OttlaError
+from ottla.storage.disk_reads import read_without_blocking
 
 
 class PartitionUpdate(NamedTuple):
@@ -100,7 +102,7 @@ class FetchSubscriptions:
             self.drop(*key)
         self._wake = _do_nothing
 
-    def take_update(self, max_bytes: int, reader: FetchClient = FROM_LEADER) -> PartitionUpdate | None:
+    async def take_update(self, max_bytes: int, reader: FetchClient = FROM_LEADER) -> PartitionUpdate | None:
         """Return the data of the next ready partition, at least one batch; None if there is nothing new."""
         key = next(iter(self._ready))
         del self._ready[key]
@@ -108,7 +110,9 @@ class FetchSubscriptions:
         asked = cursor.request
         # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
         self._listen(cursor)
-        result = self._handler.read(self._caller, asked, max_bytes, reader=reader)
+        result = await read_without_blocking(partial(self._handler.read, self._caller, asked, max_bytes, reader=reader))
+        if self._cursors.get(key) is not cursor:
+            return None
         if result.error is not None:
             self._end(*key)
         elif len(result.batches):

@@ -53,6 +53,12 @@ class SimFile:
         self._disk.check_read(self._path)
         return memoryview(bytes(self.node.content[position : position + length]))
 
+    def read_cached(self, position: int, length: int) -> memoryview:
+        """Return up to `length` bytes. Raises BlockingIOError for those that `SimDisk.evict` has evicted, OSError."""
+        if position < self.node.evicted_bytes:
+            raise BlockingIOError(errno.EAGAIN, "not in the page cache", self._path)
+        return self.read(position, length)
+
     def truncate(self, size: int) -> None:
         """Truncate the file. Raises OSError."""
         self._check()
@@ -107,6 +113,7 @@ class SimDisk:
         self.fail_reads = 0
         self.failing: str | None = None
         self.on_step: Callable[[str], None] | None = None
+        self.read_seconds = 0.0
         self.life = 0
         self.syncs = 0
         self.locked: set[str] = set()
@@ -119,6 +126,12 @@ class SimDisk:
     def fail_next_sync(self) -> None:
         """Make the next sync raise EIO and lose its data."""
         self.fail_sync_in = 1
+
+    def evict(self, read_seconds: float) -> None:
+        """Remove the present content of all files from the page cache for good. Each read of it takes this long."""
+        self.read_seconds = read_seconds
+        for node in self._root.files():
+            node.evicted_bytes = len(node.content)
 
     def crash(self) -> None:
         """Simulate a power loss, as the module describes. Invalidates handles, frees locks, fails running syncs."""
@@ -281,6 +294,13 @@ class SimDisk:
     async def work(self, job: Callable[[], T]) -> T:
         """Run a job on the event loop instead of a thread, so that equal seeds give equal runs."""
         return job()
+
+    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:  # noqa: ARG002
+        """Run a job on the event loop, in the middle of `read_seconds`."""
+        await asyncio.sleep(self.read_seconds / 2)
+        result = job()
+        await asyncio.sleep(self.read_seconds / 2)
+        return result
 
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         """Run the steps on the event loop, and yield to it after each of them."""

@@ -13,6 +13,7 @@ class FileNode:
     def __init__(self, folder: "Folder") -> None:
         self.folder = folder
         self.content = bytearray()
+        self.evicted_bytes = 0
         self.durable = bytearray()
         self.pending: list[Op] = []
         self.doomed: list[tuple[int, int]] = []

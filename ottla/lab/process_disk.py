@@ -59,6 +59,9 @@ class ProcessDisk:
     async def work(self, job: Callable[[], T]) -> T:
         return await self._alive().work(job)
 
+    async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
+        return await self._alive().read_in_thread(file, job)
+
     async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
         return await self._alive().in_background(steps, still_good)
 

@@ -45,7 +45,7 @@ class SegmentSource(NamedTuple):
         """Yield the batches, with checked CRCs. Raises LogDamagedError, OSError."""
         begun = set(self.begun_before)
         try:
-            for position, header in scan_batches(self.file, 0, self.size, verify=True):
+            for position, header in scan_batches(self.file.read, 0, self.size, verify=True):
                 is_obsolete = False
                 if header.is_marker:
                     is_obsolete = header.producer_id not in begun

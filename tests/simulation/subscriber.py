@@ -51,7 +51,7 @@ class Subscriber:
             if self._is_gone(broker):
                 return
             while subscriptions.ready:
-                update = subscriptions.take_update(MAX_BYTES)
+                update = await subscriptions.take_update(MAX_BYTES)
                 if update is not None and not self._took(update):
                     return
             woken.clear()

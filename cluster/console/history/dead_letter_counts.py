@@ -1,11 +1,14 @@
 """Counts the dead letters that wait for a decision, by reading each record of a dead-letter topic once."""
 
+from functools import partial
+
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.retries.core.dead_letter_records import DeadLetterDecision, DeadLetterVerdict, read
+from ottla.storage.disk_reads import read_without_blocking
 
 READ_BYTES = 256 << 10
 UNPACKED_BYTES_MAX = 2 << 20
@@ -52,7 +55,7 @@ class DeadLetterCount:
         """Read the next READ_BYTES."""
         self._drop_deleted()
         try:
-            found = self._partition.read_to_high_watermark(self._end, READ_BYTES)
+            found = await read_without_blocking(partial(self._partition.read_to_high_watermark, self._end, READ_BYTES))
             async for record in in_slices(decode_batches(bytes(found.batches), max_bytes=UNPACKED_BYTES_MAX), 10):
                 if record.offset >= self._end:
                     self._apply(record)

@@ -203,13 +203,13 @@ class _FetchStream:
         """Return the next response. It contains each partition at most once: a second read would return a whole batch
         where only part of one fits.
         """
-        response = pb.StreamFetchResponse()
+        response, deadline_s = pb.StreamFetchResponse(), self._loop.time() + KEEPALIVE_S / 2
         answer = FetchAnswer(self._form, min(self._max_bytes, self._credit), self._record_bytes)
         for _ in range(min(self._subscriptions.ready, PARTITIONS_MAX)):
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            update = self._subscriptions.take_update(self._max_bytes - answer.spent, self._reader)
+            update = await self._subscriptions.take_update(self._max_bytes - answer.spent, self._reader)
             if update is None:
                 continue
             message = response.partitions.add()
@@ -222,7 +222,8 @@ class _FetchStream:
                     # The partition's first record does not fit, so the partition comes first in the next response.
                     del response.partitions[-1]
                     break
-            if answer.spent >= answer.max_bytes:
+            # Many partitions may each wait for the disk.
+            if answer.spent >= answer.max_bytes or self._loop.time() > deadline_s:
                 break
         self._credit -= answer.spent
         response.credit_spent_bytes = answer.spent

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 
 from ottla.cluster.event_loop.coarse_timers import Due
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
@@ -13,6 +14,7 @@ from ottla.cluster.services.fetch import FetchClient, FetchPosition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.records.record import Record
+from ottla.storage.disk_reads import read_without_blocking
 
 log = get_logger("consumers")
 
@@ -81,7 +83,9 @@ class NodeLogReader:
     async def _read_batches(self, offset: int) -> tuple[memoryview | bytes, int]:
         while (replica := self._own_replica()) is not None:
             request = FetchPosition(self._topic, self._partition, offset, -1, READ_BYTES)
-            found = self._node.fetch.read(THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
+            found = await read_without_blocking(
+                partial(self._node.fetch.read, THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
+            )
             if found.error is not None:
                 break
             if len(found.batches):

@@ -110,7 +110,7 @@ def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch
 async def _check_repeat(shard: CoordinatorShard[DelayStateMachine], keep: StoreDelay) -> None:
     """Raise InvalidRecordError when different records wait under the same request id."""
     known = shard.machine.waiting.get(str(keep.name))
-    value = None if known is None else shard.read_value_at(known.offset)
+    value = None if known is None else await shard.read_value_at(known.offset)
     if value is not None:
         await check_same(decode(value).batch, keep.kept.batch, str(keep.name.where))
 

@@ -6,6 +6,7 @@ confirmation, the log itself is searched.
 
 from array import array
 from collections.abc import Collection
+from functools import partial
 
 import msgspec
 
@@ -18,6 +19,7 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.batch import iter_headers
+from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.work_steps import yield_to_loop
 
 CALL_S = 60.0
@@ -77,7 +79,7 @@ class EarlierAppends:
         wanted, found, last = set(requests), set[int](), -1
         offset, end = partition.log.appended_since(since_ms), partition.log.log_end_offset
         while offset < end:
-            read = partition.read(offset, READ_BYTES, end_offset=end)
+            read = await read_without_blocking(partial(partition.read, offset, READ_BYTES, end_offset=end))
             for _, header in iter_headers(read.batches):
                 if header.producer_id in wanted:
                     found.add(header.producer_id)

@@ -197,7 +197,7 @@ class PartitionDelivery:
         yield_budget = YieldBudget()
         while len(read) < min(len(self.waiting), SENDING_BATCHES) and size < SENDING_BYTES:
             each = next(islice(self.waiting, len(read), None))
-            value = self._shard.read_value_at(each.offset)
+            value = await self._shard.read_value_at(each.offset)
             if value is None:
                 # The same request was stored again meanwhile and is due separately.
                 self.waiting.remove(each)

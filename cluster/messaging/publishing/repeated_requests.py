@@ -1,5 +1,7 @@
 """Distinguishes a repeated request from a different one with the same id."""
 
+from functools import partial
+
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Partition
 from ottla.cpu_threads import run_in_cpu_thread
@@ -9,6 +11,7 @@ from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
 from ottla.records.record import Record, decode_batch
 from ottla.retries.core.expiry import EXPIRES_AT
+from ottla.storage.disk_reads import read_without_blocking
 from ottla.storage.errors import OffsetOutOfRangeError
 
 
@@ -17,11 +20,12 @@ async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
 
     Records that were deleted or compacted since count as equal.
     """
-    log = partition.log
+    log, leader_epoch = partition.log, partition.leader_epoch
     try:
-        kept = log.read(offset, len(sent), end_offset=log.log_end_offset)
+        kept = await read_without_blocking(partial(log.read, offset, len(sent), end_offset=log.log_end_offset))
     except OffsetOutOfRangeError:
         return
+    partition.leader_in(leader_epoch)
     header = parse_header(kept)
     if header.base_offset == offset and header.records_count == header.last_offset_delta + 1:
         await check_same(kept, sent, partition.name)

@@ -7,7 +7,7 @@ import asyncio
 import errno
 import random
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Literal, NamedTuple
 
@@ -165,6 +165,9 @@ class ImpairedDisk:
     async def write_out(self, file: "_ImpairedFile") -> None:
         await self._disk.write_out(file.file)
 
+    async def read_in_thread(self, file: "_ImpairedFile", job: Callable[[], object]) -> object:
+        return await self._disk.read_in_thread(file.file, job)
+
     async def write_atomic(self, path: str, data: Buffer) -> None:
         self._require_descriptor(path)
         self.require_space(path)
@@ -215,3 +218,7 @@ class _ImpairedFile:
     def read(self, position: int, length: int) -> memoryview:
         self._disk.require_working(self.file.path)
         return self.file.read(position, length)
+
+    def read_cached(self, position: int, length: int) -> memoryview:
+        self._disk.require_working(self.file.path)
+        return self.file.read_cached(position, length)

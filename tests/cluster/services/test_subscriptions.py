@@ -1,5 +1,7 @@
 """A subscriber gets the records, or is told that the subscription ended."""
 
+import asyncio
+
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchPosition, FetchService
@@ -31,7 +33,7 @@ class Harness:
         """Take all ready updates, and return the next offset of each."""
         offsets = []
         while self.subscriptions.ready:
-            update = self.subscriptions.take_update(1 << 20)
+            update = asyncio.run(self.subscriptions.take_update(1 << 20))
             if update is not None:
                 assert update.result.error is None
                 offsets.append(update.result.next_offset)
@@ -77,7 +79,7 @@ def test_an_error_ends_the_subscription() -> None:
     harness.holds = False
     harness.partition.lease_ended()
     assert harness.subscriptions.ready
-    update = harness.subscriptions.take_update(1 << 20)
+    update = asyncio.run(harness.subscriptions.take_update(1 << 20))
     assert update is not None
     assert isinstance(update.result.error, NotLeaderOrFollowerError)
     assert not harness.subscriptions.ready
