@@ -1,6 +1,7 @@
 """The Disk of a running node: a folder in the operating system's file system."""
 
 import asyncio
+import ctypes
 import errno
 import fcntl
 import os
@@ -32,6 +33,10 @@ RECENT_BYTES = 8 << 20
 NO_WAIT = getattr(os, "RWF_NOWAIT", 0)
 SYNCFS_FROM_FILES = 9
 """From this many dirty files on, one `syncfs` is cheaper than an `fdatasync` for each (measured)."""
+_new_bytearray = ctypes.PYFUNCTYPE(ctypes.py_object, ctypes.c_char_p, ctypes.c_ssize_t)(
+    ("PyByteArray_FromStringAndSize", ctypes.pythonapi)
+)
+"""With None, it leaves the bytes uninitialized. Filling them with zeros would take a tenth of the time of a fetch."""
 
 
 class RealFile:
@@ -92,7 +97,7 @@ class RealFile:
     def read_cached(self, position: int, length: int) -> memoryview:
         """Read from the page cache. Raises BlockingIOError if a part is not there, and OSError."""
         if self._no_wait:
-            data = bytearray(max(0, min(length, self._size - position)))
+            data = _new_bytearray(None, max(0, min(length, self._size - position)))
             try:
                 if os.preadv(self._usable(), (data,), position, self._no_wait) == len(data):
                     return memoryview(data)
