@@ -8,8 +8,8 @@ from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.db import close_old_connections, connections, reset_queries
 from django.db.backends.base.base import BaseDatabaseWrapper
 
-_idle: dict[int, Sequence[BaseDatabaseWrapper]] = {}
-"""The connections of the threads that run no handler at the moment, by thread id."""
+_idle: dict[threading.Thread, Sequence[BaseDatabaseWrapper]] = {}
+"""The connections of the threads that run no handler at the moment. A thread's id could be reused."""
 _idle_lock = threading.Lock()
 
 
@@ -17,7 +17,8 @@ _idle_lock = threading.Lock()
 def request() -> Iterator[None]:
     """Do what Django does around a WSGI request. The thread keeps its connection for CONN_MAX_AGE."""
     with _idle_lock:
-        _idle.pop(threading.get_ident(), None)
+        if _idle.pop(threading.current_thread(), None) is None:
+            _close([thread for thread in _idle if not thread.is_alive()])
     reset_queries()
     close_old_connections()
     try:
@@ -25,20 +26,24 @@ def request() -> Iterator[None]:
     finally:
         close_old_connections()
         with _idle_lock:
-            _idle[threading.get_ident()] = connections.all(initialized_only=True)
+            _idle[threading.current_thread()] = connections.all(initialized_only=True)
 
 
 def close_idle() -> None:
     """Close the connections of this thread and of idle ones. They would keep Django from dropping a test database."""
     connections.close_all()
     with _idle_lock:
-        while _idle:
-            for connection in _idle.popitem()[1]:
-                connection.inc_thread_sharing()
-                try:
-                    connection.close()
-                finally:
-                    connection.dec_thread_sharing()
+        _close(list(_idle))
+
+
+def _close(threads: Sequence[threading.Thread]) -> None:
+    for thread in threads:
+        for connection in _idle.pop(thread):
+            connection.inc_thread_sharing()
+            try:
+                connection.close()
+            finally:
+                connection.dec_thread_sharing()
 
 
 @asynccontextmanager
