@@ -51,6 +51,8 @@ class ProcessCluster:
     ) -> None:
         """Start nothing yet. admin: librdkafka's settings with all rights. user: to be created; None if not secure."""
         self.client_settings: dict[str, Any] = {**(user.librdkafka_settings() if user else admin), **RECONNECT_QUICKLY}
+        self.no_fsync = {} if "kafka.Kafka" in next(iter(commands.values())) else {"flush.policy": "os"}
+        """The settings of a topic whose records are acknowledged from the page cache."""
         self._folder = folder
         self._commands = commands
         self._admin_settings = {**admin, **RECONNECT_QUICKLY}
@@ -115,10 +117,10 @@ def download_kafka(folder: Path) -> list[str]:
     return ["java", "-cp", f"{folder}/*"]
 
 
-def ottla_cluster(folder: Path, nodes: int, *, secure: bool = False) -> ProcessCluster:
-    """Write the files of a new Ottla cluster."""
+def ottla_cluster(folder: Path, nodes: int, *, secure: bool = False, module: str = "ottla") -> ProcessCluster:
+    """Write the files of a new Ottla cluster. module: runs the command `server`."""
     local = LocalCluster.init(folder, nodes=nodes, base_port=free_base_port(nodes, random.Random()), secure=secure)
-    server = sys.executable, "-m", "ottla", "server", "--config"
+    server = sys.executable, "-m", module, "server", "--config"
     commands = {node.node_id: [*server, str(node.config)] for node in local.nodes}
     bootstrap = ",".join(node.kafka for node in local.nodes)
     if not secure:

@@ -17,7 +17,15 @@ from pathlib import Path
 from typing import NamedTuple
 
 from benchmarks.clusters import download_kafka, kafka_cluster, ottla_cluster
-from benchmarks.workloads import CPU, REPLICAS, Figures, measure_failover, measure_round, measure_start
+from benchmarks.workloads import (
+    CPU,
+    REPLICAS,
+    Figures,
+    build_load_generator,
+    measure_failover,
+    measure_round,
+    measure_start,
+)
 
 SETTLE_S = 2.0
 """After a round, the deleted topics must leave the disk before the other broker is measured."""
@@ -32,7 +40,9 @@ class Results(NamedTuple):
     ottla: list[Figures]
 
 
-def measure(folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, secure: bool) -> Results:
+def measure(
+    folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, secure: bool, generator: Path | None
+) -> Results:
     """Measure start-up, then the loads, and failover last, because a restarted JVM is no longer warm."""
     java = download_kafka(folder / "jars")
     results = Results([], [{} for _ in range(pairs)], [{} for _ in range(pairs)])
@@ -48,14 +58,14 @@ def measure(folder: Path, *, warm_up_rounds: int, pairs: int, seconds: float, se
             results.kafka[pair] |= measure_start(kafka)
         for number in range(warm_up_rounds):
             progress(f"Kafka's warm-up round {number + 1} of {warm_up_rounds}")
-            results.kafka_warm_up.append(measure_round(kafka, seconds))
+            results.kafka_warm_up.append(measure_round(kafka, seconds, generator))
         progress("Ottla's warm-up round")
-        measure_round(ottla, seconds / 5)
+        measure_round(ottla, seconds / 5, generator)
         for pair in range(pairs):
             progress(f"pair {pair + 1} of {pairs}")
             for cluster, rounds in ((kafka, results.kafka), (ottla, results.ottla)):
                 time.sleep(SETTLE_S)
-                rounds[pair] |= measure_round(cluster, seconds)
+                rounds[pair] |= measure_round(cluster, seconds, generator)
         progress("failovers")
         time.sleep(SETTLE_S)
         for cluster, rounds in ((ottla, results.ottla), (kafka, results.kafka)):
@@ -98,10 +108,14 @@ def progress(step: str) -> None:
 def main() -> None:
     """Measure both brokers, and print the table."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--secure", action="store_true", help="both with TLS, SCRAM, mutual TLS between nodes and ACLs")
+    clients = parser.add_mutually_exclusive_group()
+    clients.add_argument("--franz-go", action="store_true", help="batched loads from a cheaper client; needs Go")
+    clients.add_argument(
+        "--secure", action="store_true", help="both with TLS, SCRAM, mutual TLS between nodes and ACLs"
+    )
     parser.add_argument("--warm-up", type=int, default=6, metavar="ROUNDS", help="Kafka's discarded rounds")
     parser.add_argument("--pairs", type=int, default=3, help="measurements of each figure and broker")
-    parser.add_argument("--seconds", type=float, default=5, help="the duration of each of a round's five loads")
+    parser.add_argument("--seconds", type=float, default=5, help="the duration of each of a round's six loads")
     parser.add_argument("--json", type=Path, metavar="FILE", help="also write the figures of all rounds to this file")
     options = parser.parse_args()
     if options.pairs < 1 or options.seconds < 0.1:
@@ -113,6 +127,7 @@ def main() -> None:
             pairs=options.pairs,
             seconds=options.seconds,
             secure=options.secure,
+            generator=build_load_generator(Path(folder)) if options.franz_go else None,
         )
     print(markdown(results))
     if options.json:

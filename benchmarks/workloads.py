@@ -1,11 +1,14 @@
-"""The loads with which `benchmarks.compare` measures either broker. The client is librdkafka, with acks=all."""
+"""The loads with which `benchmarks.compare` measures either broker. All producers use acks=all."""
 
 import itertools
 import os
+import shutil
 import statistics
+import subprocess
 import time
 import uuid
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, NamedTuple
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, KafkaError, KafkaException, Producer, TopicPartition
@@ -71,6 +74,11 @@ class SteadyProducer:
                 self._producer.poll(0)
                 due_s += 1 / STEADY_RATE
 
+    def latency_ms(self, percent: int) -> float:
+        """Return a percentile of the acknowledgements, without the first."""
+        latencies_ms = [(ack.acked_s - ack.sent_s) * 1000 for ack in self.acks[1:]]
+        return statistics.quantiles(latencies_ms, n=100, method="inclusive")[percent - 1]
+
     def flush(self) -> None:
         """Wait for all acknowledgements. Raises KafkaException."""
         self._producer.flush()
@@ -85,6 +93,22 @@ class SteadyProducer:
         self._producer.produce(self._topic, bytes(1024), on_delivery=on_delivery)
 
 
+def build_load_generator(folder: Path) -> Path:
+    """Build the franz-go client of benchmarks/load, and return its path."""
+    if not shutil.which("go"):
+        raise SystemExit("the load generator needs Go: put `go` on the PATH")
+    subprocess.run(["go", "build", "-o", folder / "load", "."], cwd=Path(__file__).with_name("load"), check=True)
+    return folder / "load"
+
+
+def run_load_generator(generator: Path, cluster: ProcessCluster, topic: str, *arguments: object) -> Transfer:
+    """Run a command of benchmarks/load/main.go."""
+    command = [generator, cluster.client_settings["bootstrap.servers"], topic, *map(str, arguments)]
+    began_s, began_cpu_s = time.perf_counter(), cpu_s(cluster.pids)
+    records = int(subprocess.check_output(command, timeout=TIMEOUT_S))
+    return Transfer(records, time.perf_counter() - began_s, cpu_s(cluster.pids) - began_cpu_s)
+
+
 def measure_start(cluster: ProcessCluster) -> Figures:
     """Start a new cluster, and time it until it acknowledges a record."""
     began_s = time.perf_counter()
@@ -93,28 +117,35 @@ def measure_start(cluster: ProcessCluster) -> Figures:
     return {"start of three nodes until the first acknowledgement, s": producer.acks[0].acked_s - began_s}
 
 
-def measure_round(cluster: ProcessCluster, seconds: float) -> Figures:
-    """Run each load for some seconds on a new topic, and delete the topics."""
+def measure_round(cluster: ProcessCluster, seconds: float, generator: Path | None) -> Figures:
+    """Run each load for some seconds on a new topic, and delete the topics. generator: for the batched loads."""
     admin, figures, topics = AdminClient(cluster.client_settings), {}, []
     for name, size in SIZES.items():
         topics.append(create_topic(admin, PARTITIONS))
-        produced = _produce(cluster, topics[-1], size, seconds, BATCHED)
+        if generator is None:
+            produced = _produce(cluster, topics[-1], size, seconds, BATCHED)
+        else:
+            produced = run_load_generator(generator, cluster, topics[-1], "produce", round(seconds * 1000), size)
         figures[f"produce {name}, records/s"] = produced.records / produced.elapsed_s
         figures[f"produce {name}, {CPU}"] = produced.cpu_s_per_million
         # Reading millions of small records takes the client long, and the brokers almost no time.
         if size >= 1024:
-            figures[f"consume {name}, {CPU}"] = _consume(cluster, topics[-1], produced.records).cpu_s_per_million
+            if generator is None:
+                consumed = _consume(cluster, topics[-1], produced.records)
+            else:
+                consumed = run_load_generator(generator, cluster, topics[-1], "consume", produced.records)
+            figures[f"consume {name}, {CPU}"] = consumed.cpu_s_per_million
     topics.append(create_topic(admin, 1))
     produced = _produce(cluster, topics[-1], 100, seconds, UNBATCHED)
     figures["produce 100 B unbatched, records/s"] = produced.records / produced.elapsed_s
-    topics.append(create_topic(admin, 1))
-    producer = SteadyProducer(cluster, topics[-1], {})
-    producer.send_for(seconds)
-    producer.flush()
-    latencies_ms = [(ack.acked_s - ack.sent_s) * 1000 for ack in producer.acks[1:]]
-    percentiles = statistics.quantiles(latencies_ms, n=100, method="inclusive")
-    for percent in (50, 99):
-        figures[f"acknowledgement at {STEADY_RATE} records/s, p{percent} ms"] = percentiles[percent - 1]
+    for durability, config in (("", {}), (" without fsync", cluster.no_fsync)):
+        topics.append(create_topic(admin, 1, config))
+        producer = SteadyProducer(cluster, topics[-1], {})
+        producer.send_for(seconds)
+        producer.flush()
+        for percent in (50, 99):
+            name = f"acknowledgement at {STEADY_RATE} records/s{durability}, p{percent} ms"
+            figures[name] = producer.latency_ms(percent)
     figures["memory of three nodes, MB"] = sum(map(resident_mb, cluster.pids))
     for deleted in admin.delete_topics(topics).values():
         deleted.result(TIMEOUT_S)
@@ -180,10 +211,10 @@ def _consume(cluster: ProcessCluster, topic: str, records: int) -> Transfer:
     return transfer
 
 
-def create_topic(admin: AdminClient, partitions: int) -> str:
+def create_topic(admin: AdminClient, partitions: int, config: dict[str, str] | None = None) -> str:
     """Create a topic with a new name, and wait until its replicas are in sync."""
     topic = f"bench-{uuid.uuid4().hex[:8]}"
-    admin.create_topics([NewTopic(topic, partitions, REPLICAS)])[topic].result(TIMEOUT_S)
+    admin.create_topics([NewTopic(topic, partitions, REPLICAS, config=config or {})])[topic].result(TIMEOUT_S)
     wait_until(lambda: is_in_sync(admin, topic, partitions), f"{topic} has no leaders")
     return topic
 
