@@ -168,6 +168,8 @@ def test_no_number_and_no_text_does_harm(cluster: LocalCluster, kind: type[Reque
                         made += 1
                         new = f"{TOPIC}{made}"
                         given = {"topics.name": new, "group_id": new, place: value}
+                        if "Txn" in kind.__name__:
+                            given.setdefault("transactional_id", new)
                         if kind.__name__ != "CreateTopicsRequest":
                             del given["topics.name"]
                         tasks.create_task(ask(_filled(kind, version, given)))
