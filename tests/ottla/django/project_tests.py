@@ -9,13 +9,14 @@ from django.core.management import call_command
 from django.db import connection, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.models.functions import Now
-from django.test import TransactionTestCase
+from django.test import SimpleTestCase, TransactionTestCase
 
 import ottla
 from ottla.client.records import ConsumerRecord
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.django import Inbox, Outbox
+from ottla.django.connections import close_idle, request
 from ottla.django.models import InboxMessage, Lease, OutboxRecord
 from ottla.retries.core.expiry import EXPIRES_AT
 from ottla.testing import TestApp
@@ -133,3 +134,17 @@ class Connections(TransactionTestCase):
 def _connected() -> BaseDatabaseWrapper:
     connection.ensure_connection()
     return connections["default"]
+
+
+class EndedThreads(SimpleTestCase):
+    def test_a_connection_is_closed_although_the_id_of_its_thread_is_reused(self) -> None:
+        first, second = mock.Mock(), mock.Mock()
+        with mock.patch("ottla.django.connections.connections") as handler:
+            handler.all.side_effect = [[first], [second]]
+            for _ in range(2):
+                thread = threading.Thread(target=request()(lambda: None))
+                thread.start()
+                thread.join()
+            assert (first.close.call_count, second.close.call_count) == (1, 0)
+            close_idle()
+            assert (first.close.call_count, second.close.call_count) == (1, 1)
