@@ -106,7 +106,7 @@ def test_only_probes_and_the_consoles_files_need_no_login(admin: OperationsClien
         LIVE: stranger.call("GET", "/live?path=/topics"),
         LOGIN: stranger.call("POST", "/session", user="admin"),
     }
-    assert statuses_except(401, answers) == {"/livez": 200, "/readyz": 200}
+    assert statuses_except(401, answers) == {"/livez": 200, "/readyz": 200, "/startupz": 200}
     (page,) = {stranger.ask_listener("GET", each) for each in ("/topics/payroll", "/topics/absent")}
     assert page.status == stranger.ask_listener("GET", "/").status == 200
 
