@@ -4,9 +4,12 @@ Each topic is spread by itself before the totals are, because topics differ in s
 topic more even, or makes the totals more even and no topic less so. So planning ends, and a second plan is empty.
 """
 
+from bisect import bisect_left, insort
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import pairwise
+from itertools import groupby, pairwise
+from operator import itemgetter
+from random import Random
 
 from ottla.client.maintenance.replica_placement import PlacedPartition
 from ottla.hosts import Hosts
@@ -42,8 +45,12 @@ def moves_to_balance(
         pass
 
     leaders = Counter(assignment.replicas[0] for assignment in assignments)
-    while sum(_LeaderBalance(topic, leaders, hosts).spread() for topic in topics.values()):
-        pass
+    balances = [_LeaderBalance(topic, leaders, hosts) for topic in topics.values()]
+    # Once the totals are even, a topic can give a broker a leader only after another has taken one away. Consecutive
+    # topics tend to need the same change, so in a fixed order each round would improve only a few of them.
+    rng = Random(0)
+    while sum(balance.spread() for balance in balances):
+        rng.shuffle(balances)
     return {
         (partition.topic, partition.partition): assignment.replicas
         for partition, assignment in zip(partitions, assignments, strict=True)
@@ -58,6 +65,7 @@ class _ReplicaBalance:
         self.total = Counter(broker for assignment in assignments for broker in assignment.replicas)
         self._racks = racks
         self._hosts = hosts
+        self._on_host = {broker: hosts.nodes_on_host_of(broker) for broker in racks}
 
     def separate(self, assignment: _Assignment) -> None:
         """Move replicas that share a host to hosts without a replica."""
@@ -82,11 +90,20 @@ class _ReplicaBalance:
         # Each pair of brokers looks at a partition only once; otherwise large topics would take quadratic time.
         unseen: dict[tuple[int, int], Iterator[_Assignment]] = {}
 
+        def rank(broker: int) -> tuple[int, int, int]:
+            return load.get(broker, 0), self.total[broker], broker
+
+        ranking = sorted(map(rank, self._racks))
+
         def move_one() -> bool:
-            for source, target in self._uneven_pairs(load):
+            for source, target in self._uneven_pairs(ranking):
                 for assignment in unseen.setdefault((source, target), iter(on_broker[source])):
                     if self._may_move(assignment, source, target):
+                        for broker in (source, target):
+                            del ranking[bisect_left(ranking, rank(broker))]
                         self._move(assignment, source, target)
+                        for broker in (source, target):
+                            insort(ranking, rank(broker))
                         return True
             return False
 
@@ -95,19 +112,18 @@ class _ReplicaBalance:
             moves += 1
         return moves
 
-    def _uneven_pairs(self, load: Counter[int]) -> Iterator[tuple[int, int]]:
-        brokers = sorted((load[broker], self.total[broker], broker) for broker in self._racks)
-        for most, _, source in reversed(brokers):
-            # Among equals, a replica stays on its host: moves between hosts can rule out the last ones that are needed.
-            host = self._hosts.of(source)
-            targets = [
-                (count, total, self._hosts.of(broker) != host, broker)
-                for count, total, broker in brokers
-                if count + 1 < most
-            ]
-            if not targets:
+    def _uneven_pairs(self, ranking: Sequence[tuple[int, int, int]]) -> Iterator[tuple[int, int]]:
+        """Yield (source, target), the best first. ranking: (load, total, broker) in ascending order."""
+        for most, _, source in reversed(ranking):
+            emptier = ranking[: bisect_left(ranking, (most - 1,))]
+            if not emptier:
                 return
-            yield from ((source, target) for *_, target in sorted(targets))
+            # Among equals, a replica stays on its host: moves between hosts can rule out the last ones that are needed.
+            neighbours = self._on_host[source]
+            for _, equals in groupby(emptier, itemgetter(0, 1)):
+                targets = [broker for _, _, broker in equals]
+                yield from ((source, target) for target in targets if target in neighbours)
+                yield from ((source, target) for target in targets if target not in neighbours)
 
     def _may_move(self, assignment: _Assignment, source: int, target: int) -> bool:
         replicas, load = assignment.replicas, assignment.topic_load

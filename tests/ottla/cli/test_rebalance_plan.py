@@ -11,7 +11,7 @@ from ottla.client.maintenance.move_off import moves_off
 from ottla.client.maintenance.rebalance import moves_to_balance
 from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
 from ottla.client.maintenance.replication_factor import moves_to_factor
-from ottla.hosts import NO_HOSTS, Hosts
+from ottla.hosts import NO_HOSTS, Host, Hosts
 
 NO_RACKS = dict.fromkeys(range(6), "")
 THREE_HOSTS = Hosts(dict(enumerate("abcabc")))
@@ -71,6 +71,28 @@ def test_grown_hosts_copy_only_the_share_of_the_new_nodes(
 def test_the_leaders_of_a_small_topic_are_on_different_hosts() -> None:
     after = balanced([PlacedPartition("t", 0, [0, 1, 2]), PlacedPartition("t", 1, [3, 4, 5])], NO_RACKS, THREE_HOSTS)
     assert THREE_HOSTS.count(partition.replicas[0] for partition in after) == 2
+
+
+class CountedHosts(Hosts):
+    lookups = 0
+
+    def of(self, node_id: int) -> Host:
+        self.lookups += 1
+        return super().of(node_id)
+
+
+def test_the_work_for_many_small_topics_does_not_grow_quadratically() -> None:
+    def lookups_per_topic(topics: int) -> float:
+        hosts = CountedHosts(dict(enumerate("abc" * 4)))
+        before = [
+            PlacedPartition(f"t{topic}", number, [(number + place) % 3 for place in range(3)])
+            for topic in range(topics)
+            for number in range(6)
+        ]
+        moves_to_balance(before, dict.fromkeys(range(12), ""), hosts)
+        return hosts.lookups / topics
+
+    assert lookups_per_topic(301) < 3 * lookups_per_topic(31)
 
 
 def test_the_other_plans_keep_replicas_on_different_hosts() -> None:
