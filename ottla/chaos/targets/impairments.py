@@ -59,6 +59,7 @@ class Impairments(Links):
         self._rng = rng
         self._by_fault: dict[int, Sequence[Impairment]] = {}
         self._by_place: dict[tuple[str, int, int], list[tuple[int, float]]] = {}
+        self._impaired_links: set[tuple[int, int]] = set()
         self._half_open_s: dict[tuple[int, int], float] = {}
         self.hits = Counter[int]()
 
@@ -78,6 +79,7 @@ class Impairments(Links):
         for number, active in self._by_fault.items():
             for each in active:
                 self._by_place.setdefault(each[:3], []).append((number, each.amount))
+        self._impaired_links = {(node, peer) for _, node, peer in self._by_place}
 
     def amount(self, kind: ImpairmentKind, node: int, peer: int = 0) -> float:
         """Return the strength of an impairment, 0 if it is not active."""
@@ -99,7 +101,7 @@ class Impairments(Links):
 
     async def pass_through(self, source: int, target: int, size: int = 0, opened_s: float = inf) -> None:
         """Delay a frame of `size` bytes as the link demands. Raises PeerGoneError when its connection breaks."""
-        if not self._by_place:
+        if (source, target) not in self._impaired_links:
             return
         if opened_s < self._half_open_s.get((source, target), -inf) and self.hit("half-open", source, target):
             await asyncio.sleep(MAX_WAIT_S)
@@ -209,6 +211,10 @@ class _ImpairedFile:
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self.file, name)
+
+    @property
+    def size(self) -> int:
+        return self.file.size
 
     def append(self, data: Buffer) -> None:
         self._disk.require_space(self.file.path)

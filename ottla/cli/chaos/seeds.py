@@ -1,5 +1,6 @@
 """`ottla simulate`: runs seeds in several processes, and reports the first one that fails."""
 
+import gc
 import hashlib
 import multiprocessing
 import os
@@ -9,6 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 
 import msgspec
@@ -27,6 +29,7 @@ from ottla.cli import common
 from ottla.cli.terminal import echo
 
 LISTED_MAX = 20
+COLLECT_AFTER_OBJECTS = 10_000
 
 
 class SeedResult(msgspec.Struct):
@@ -102,9 +105,25 @@ def _run_all(scenarios: Sequence[ChaosScenario], jobs: int) -> Iterator[SeedResu
         pool.shutdown(cancel_futures=True)
 
 
+@contextmanager
+def _fewer_garbage_collections() -> Iterator[None]:
+    """Collect rarely, and only the objects of a simulation: most of them live until its end."""
+    thresholds = gc.get_threshold()
+    if not gc.get_freeze_count():
+        # The imported modules live as long as the process.
+        gc.freeze()
+    gc.set_threshold(COLLECT_AFTER_OBJECTS)
+    try:
+        yield
+    finally:
+        gc.collect()
+        gc.set_threshold(*thresholds)
+
+
 def _run_seed(scenario: ChaosScenario) -> SeedResult:
     began_s = time.process_time()
-    verdict, history, trace, _ = simulate_scenario(scenario)
+    with _fewer_garbage_collections():
+        verdict, history, trace, _ = simulate_scenario(scenario)
     return SeedResult(
         seed=scenario.seed or 0,
         result=verdict.result,
