@@ -8,11 +8,11 @@ import asyncio
 import os
 import random
 import tempfile
-import time
 from pathlib import Path
 
 import grpc.aio
 
+from benchmarks.record_costs import RecordCosts
 from ottla import Admin, Producer
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -33,23 +33,24 @@ async def fill(cluster: LocalCluster, records: int, partitions: int = 6) -> None
             await producer.send(TOPIC, VALUE, key=b"%d" % (number % KEYS))
 
 
-async def consume(address: str, group: str, records: int, order: "pb.DeliveryOrder.ValueType") -> float:
-    """Return the records per second, from the first message until all acknowledgements are confirmed."""
-    async with grpc.aio.insecure_channel(address) as channel:
+async def consume(cluster: LocalCluster, group: str, records: int, order: "pb.DeliveryOrder.ValueType") -> str:
+    """Return the rate and its costs, from the first message until all acknowledgements are confirmed."""
+    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
         call = rpc.MessagingServiceStub(channel).Consume()
         wanted = pb.Subscription(group=group, topics=[TOPIC], order=order)
         await call.write(pb.ConsumeRequest(subscribe=wanted))
-        began_s, acked = 0.0, 0
-        while acked < records:
+        costs: RecordCosts | None = None
+        acked = 0
+        while costs is None or acked < records:
             answer: object = await call.read()
             assert isinstance(answer, pb.ConsumeResponse)
-            began_s = began_s or time.perf_counter()
+            costs = costs or RecordCosts(cluster)
             if answer.records:
                 await call.write(pb.ConsumeRequest(ack=[each.ack_id for each in answer.records]))
             acked += len(answer.acked)
-        took_s = time.perf_counter() - began_s
+        summary = costs.summary(records)
         call.cancel()
-    return records / took_s
+    return summary
 
 
 async def main(records: int, rounds: int) -> None:
@@ -62,8 +63,8 @@ async def main(records: int, rounds: int) -> None:
             for number in range(rounds):
                 for name in ("UNSPECIFIED", "PIPELINED"):
                     order = pb.DeliveryOrder.Value(f"DELIVERY_ORDER_{name}")
-                    rate = await consume(made.nodes[0].grpc, f"{name}-{number}", records, order)
-                    print(f"{name.lower()}: {rate:,.0f} records/s")
+                    summary = await consume(made, f"{name}-{number}", records, order)
+                    print(f"{name.lower()}: {summary}")
         finally:
             made.down()
 

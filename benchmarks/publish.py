@@ -1,7 +1,7 @@
 """Measures publishing without the SDK: `python -m benchmarks.publish`.
 
 With three local nodes, the benchmark measures single records of 1 KB, sent in turn to the partition's leader and to
-another node, and one client's stream with one and with a hundred records per request.
+another node, one client's stream with one and with a hundred records per request, and single records from many callers.
 """
 
 import argparse
@@ -17,6 +17,7 @@ from uuid import uuid4
 
 import grpc.aio
 
+from benchmarks.record_costs import RecordCosts
 from ottla import Admin
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -26,6 +27,7 @@ from ottla.v1 import messaging_pb2_grpc as rpc
 
 VALUE = os.urandom(1000)
 WARM = 100
+CALLERS = 64
 ONE, MANY = "one", "many"
 
 
@@ -54,7 +56,7 @@ async def hop(cluster: LocalCluster, leader: int, calls: int) -> None:
         await channel.close()
 
 
-async def stream(address: str, seconds: float, count: int) -> None:
+async def stream(cluster: LocalCluster, seconds: float, count: int) -> None:
     """Print the records per second of one client's stream. count: records per request."""
     ends_s = time.perf_counter() + seconds
 
@@ -64,27 +66,30 @@ async def stream(address: str, seconds: float, count: int) -> None:
             yield pb.StreamPublishRequest(publish=request(MANY, sent, count))
             sent += count
 
-    async with grpc.aio.insecure_channel(address) as channel:
+    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
         call = rpc.MessagingServiceStub(channel).StreamPublish(requests())
-        began_s, taken = time.perf_counter(), 0
+        costs, taken = RecordCosts(cluster), 0
         async for answer in call:
             taken += len(answer.published.records)
-        rate = taken / (time.perf_counter() - began_s)
-    print(f"one stream, {count} records a request: {rate:,.0f} records/s")
+        print(f"one stream, {count} records a request: {costs.summary(taken)}")
 
 
-async def publish_all(address: str, topic: str, records: int, at_once: int) -> float:
-    """Return the records per second with one record per request and `at_once` requests in flight."""
-    async with grpc.aio.insecure_channel(address) as channel:
-        call = rpc.MessagingServiceStub(channel).StreamPublish()
-        began_s = time.perf_counter()
-        for first in range(0, records, at_once):
-            for each in range(first, first + at_once):
-                await call.write(pb.StreamPublishRequest(publish=request(topic, each, 1)))
-            for _ in range(at_once):
-                await call.read()
-        await call.done_writing()
-        return records / (time.perf_counter() - began_s)
+async def many_callers(cluster: LocalCluster, seconds: float) -> None:
+    """Print the records per second of callers that each publish one record at a time."""
+    ends_s, sent = time.perf_counter() + seconds, 0
+    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
+        stub, costs = rpc.MessagingServiceStub(channel), RecordCosts(cluster)
+
+        async def caller() -> None:
+            nonlocal sent
+            while time.perf_counter() < ends_s:
+                sent += 1
+                await stub.Publish(request(MANY, sent, 1))
+
+        async with asyncio.TaskGroup() as tasks:
+            for _ in range(CALLERS):
+                tasks.create_task(caller())
+        print(f"{CALLERS} callers, one record a call: {costs.summary(sent)}")
 
 
 async def main(calls: int, seconds: float) -> None:
@@ -99,7 +104,8 @@ async def main(calls: int, seconds: float) -> None:
                 [found] = await admin.topics([ONE])
             await hop(made, found.partitions[0].leader_id, calls)
             for count in (100, 1):
-                await stream(made.nodes[0].grpc, seconds, count)
+                await stream(made, seconds, count)
+            await many_callers(made, seconds)
         finally:
             made.down()
 
