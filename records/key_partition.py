@@ -1,6 +1,7 @@
 """Chooses the partition of a key, like Kafka's Java client."""
 
 from functools import lru_cache
+from struct import iter_unpack
 
 _M = 0x5BD1E995
 _SEED = 0x9747B28C
@@ -13,12 +14,10 @@ def murmur2(key: bytes) -> int:
     length = len(key)
     hashed = (_SEED ^ length) & _MASK
     whole = length & ~3
-    for position in range(0, whole, 4):
-        mixed = int.from_bytes(key[position : position + 4], "little") * _M & _MASK
-        mixed = (mixed ^ (mixed >> 24)) * _M & _MASK
-        hashed = (hashed * _M & _MASK) ^ mixed
-    rest = key[whole:]
-    if rest:
+    for (word,) in iter_unpack("<I", key[:whole]):
+        mixed = word * _M & _MASK
+        hashed = (hashed * _M ^ (mixed ^ (mixed >> 24)) * _M) & _MASK
+    if rest := key[whole:]:
         hashed = (hashed ^ int.from_bytes(rest, "little")) * _M & _MASK
     hashed = (hashed ^ (hashed >> 13)) * _M & _MASK
     return hashed ^ (hashed >> 15)

@@ -11,7 +11,7 @@ from ottla.v1 import log_pb2 as pb
 def key_of(record: pb.Record) -> bytes | None:
     """Return the key as bytes, from either field. Raises InvalidRequestError if both are set."""
     if not record.key_text:
-        return record.key if record.HasField("key") else None
+        return record.key or (b"" if record.HasField("key") else None)
     if record.HasField("key"):
         raise InvalidRequestError("a record has both key and key_text: use only one")
     return record.key_text.encode()
@@ -21,19 +21,16 @@ def add(
     builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int, more: Sequence[Header] = ()
 ) -> None:
     """Append a record. key: from `key_of`. more: headers. Raises InvalidRequestError, InvalidTimestampError."""
-    if record.timestamp_ms < 0:
-        raise InvalidTimestampError(f"record timestamp {record.timestamp_ms} is negative; omit it for the current time")
-    builder.append(
-        record.timestamp_ms or now_wall_ms,
-        key,
-        _value_of(record),
-        [*((header.key, header.value if header.HasField("value") else None) for header in record.headers), *more],
-    )
+    if (timestamp_ms := record.timestamp_ms) < 0:
+        raise InvalidTimestampError(f"record timestamp {timestamp_ms} is negative; omit it for the current time")
+    if headers := record.headers:
+        more = [*((header.key, header.value if header.HasField("value") else None) for header in headers), *more]
+    builder.append(timestamp_ms or now_wall_ms, key, _value_of(record), more)
 
 
 def _value_of(record: pb.Record) -> bytes | None:
     if not record.value_text:
-        return record.value if record.HasField("value") else None
+        return record.value or (b"" if record.HasField("value") else None)
     if record.HasField("value"):
         raise InvalidRequestError("a record has both value and value_text: use only one")
     return record.value_text.encode()

@@ -129,19 +129,23 @@ class GrpcPublish:
         """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
         from `perf_counter_ns`.
         """
-        records = published_records(publishes, offsets)
+        response = publish_response(publishes, offsets)
         self._requests.took("Publish", perf_counter_ns() - began_ns)
-        return pb.PublishResponse(records=records)
+        return response
 
 
-def published_records(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> list[pb.PublishedRecord]:
+def publish_response(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> pb.PublishResponse:
     """Return the position of each record, in the order of the request. offsets: as for `GrpcPublish.answer`."""
-    records = [pb.PublishedRecord()] * sum(len(publish.positions) for publish in publishes)
+    response = pb.PublishResponse()
+    # Filling records in place takes less than half the time of constructing and copying them.
+    add_record = response.records.add
+    records = [add_record() for publish in publishes for _ in publish.positions]
     for publish, first in zip(publishes, offsets, strict=True):
-        for index, position in enumerate(publish.positions):
-            offset = first + index if first >= 0 else -1
-            records[position] = pb.PublishedRecord(partition=publish.partition, offset=offset)
-    return records
+        for offset, position in enumerate(publish.positions, first):
+            record = records[position]
+            record.partition = publish.partition
+            record.offset = offset if first >= 0 else -1
+    return response
 
 
 def is_large(request: Message, records: int) -> bool:

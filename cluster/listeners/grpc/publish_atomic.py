@@ -17,7 +17,7 @@ from ottla.cluster.listeners.grpc.publish import (
     check_request_id,
     is_large,
     max_wait_of,
-    published_records,
+    publish_response,
 )
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
@@ -56,7 +56,7 @@ class GrpcPublishAtomic:
         atomic = AtomicRequest(caller, request_id, digest, [publish.topic for publish in request.publishes], pack)
         receipt = await self._service.publish(atomic, max_wait_of(time_left_s))
         await pack(receipt.partition_counts)
-        records = iter(published_records(packed[receipt.partition_counts], receipt.offsets))
+        records = iter(publish_response(packed[receipt.partition_counts], receipt.offsets).records)
         self._requests.took("PublishAtomic", perf_counter_ns() - began_ns)
         return pb.PublishAtomicResponse(
             published=[
