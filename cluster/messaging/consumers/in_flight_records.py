@@ -3,10 +3,12 @@
 import asyncio
 import logging
 from collections import deque
+from collections.abc import Iterator
+from itertools import islice
 from typing import NamedTuple, Protocol
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import AckId
+from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id
 from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES, NodeLogReader
 from ottla.node_log import get_logger
 from ottla.records.record import Record
@@ -48,23 +50,23 @@ class InFlightLimit:
     """Limits the number and size of the records in flight to one client."""
 
     def __init__(self, records: int, size: int) -> None:
-        self._records = records
-        self._bytes = size
+        self.free_records = records
+        self.free_bytes = size
 
     @property
     def is_spent(self) -> bool:
         """Return whether the limit is reached. The last record may exceed it."""
-        return self._records <= 0 or self._bytes <= 0
+        return self.free_records <= 0 or self.free_bytes <= 0
 
-    def spend(self, size: int) -> None:
-        """Count a record that is now in flight."""
-        self._records -= 1
-        self._bytes -= size
+    def spend(self, records: int, size: int) -> None:
+        """Count records that are now in flight."""
+        self.free_records -= records
+        self.free_bytes -= size
 
     def refund(self, size: int) -> None:
         """Subtract a record that has been acknowledged or returned."""
-        self._records += 1
-        self._bytes += size
+        self.free_records += 1
+        self.free_bytes += size
 
 
 class RecordMemory:
@@ -141,7 +143,8 @@ class InFlightRecords:
         self._counted = 0
         memory.partitions += 1
         self._queue = queue
-        self._in_flight: dict[int, DeliveredRecord] = {}
+        self._in_flight: dict[str, DeliveredRecord] = {}
+        """By ack id."""
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
         self._moved, self._empty = asyncio.Event(), asyncio.Event()
@@ -158,14 +161,32 @@ class InFlightRecords:
         return len(self._in_flight)
 
     def wake(self) -> None:
-        """Check for records to deliver."""
+        """Check for records to deliver, and whether `drain` may end."""
+        if not self._in_flight:
+            self._empty.set()
         self._count()
         self._moved.set()
         if not self._closed:
             self._queue.mark_ready(self)
 
-    def next(self) -> DeliveredRecord | None:
-        """Return the next record that may be delivered."""
+    def deliver(self, max_records: int, max_bytes: int) -> list[DeliveredRecord]:
+        """Return the next records that may be delivered. Only the last may exceed `max_bytes` or have to be alone."""
+        deliveries: list[DeliveredRecord] = []
+        total_bytes = 0
+        max_records, max_bytes = min(max_records, self._limit.free_records), min(max_bytes, self._limit.free_bytes)
+        for (offset, attempt, _, alone), record in islice(self._begin_calls(), max_records):
+            ack_id, size = format_ack_id(self.name, offset, attempt), size_of(record)
+            # This is what DeliveredRecord(...) does, in a third of the time.
+            delivery = tuple.__new__(DeliveredRecord, (self.dispatcher.source, record, attempt, ack_id, size, alone))
+            self._in_flight[ack_id] = delivery
+            deliveries.append(delivery)
+            total_bytes += size
+            if alone or total_bytes >= max_bytes:
+                break
+        self._limit.spend(len(deliveries), total_bytes)
+        return deliveries
+
+    def _begin_calls(self) -> Iterator[tuple[HandlerCall, Record]]:
         expired = 0
         # Each expired record wakes this partition again, so it may stop after some.
         while not self._closed and expired < MAX_EXPIRED_PER_STEP:
@@ -183,19 +204,12 @@ class InFlightRecords:
                 continue
             else:
                 run, record = call, buffered
-            if not (record.headers and self.dispatcher.expire(record, run)):
-                return self._delivery(run, record)
-            self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
-            self._queue.counters.expired += 1
-            expired += 1
-        return None
-
-    def _delivery(self, run: HandlerCall, record: Record) -> DeliveredRecord:
-        ack_id = str(AckId(self.name, run.offset, run.attempt))
-        found = DeliveredRecord(self.dispatcher.source, record, run.attempt, ack_id, size_of(record), run.alone)
-        self._in_flight[run.offset] = found
-        self._limit.spend(found.size)
-        return found
+            if record.headers and self.dispatcher.expire(record, run):
+                self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
+                self._queue.counters.expired += 1
+                expired += 1
+            else:
+                yield run, record
 
     async def _fetch(self, run: HandlerCall) -> None:
         """Read a record that waits for its retry."""
@@ -215,45 +229,39 @@ class InFlightRecords:
 
     def is_in_flight(self, delivery: DeliveredRecord) -> bool:
         """Return whether the record is still in flight to this client."""
-        return self._in_flight.get(delivery.record.offset) is delivery
+        return self._in_flight.get(delivery.ack_id) is delivery
 
-    def acknowledge(self, offset: int, attempt: int) -> bool:
-        """Acknowledge a record.
+    def acknowledge(self, ack_id: str) -> bool:
+        """Acknowledge a record. Call `wake` after the last one of a request. Raises InvalidRequestError.
 
         Returns False if this delivery no longer counts because the record was delivered again since.
         """
-        found = self._in_flight.get(offset)
-        if found is None:
-            return self.dispatcher.is_finished(offset)
-        if found.attempt != attempt:
-            return False
-        self.dispatcher.succeeded(offset)
-        self._end_delivery(found)
+        delivery = self._in_flight.pop(ack_id, None)
+        if delivery is None:
+            return self.dispatcher.is_finished(parse_ack_id(ack_id).offset)
+        self.dispatcher.succeeded(delivery.record.offset)
+        self._limit.refund(delivery.size)
         return True
 
     def ack_ids_before(self, offset: int) -> list[str]:
         """Return the ids of the records in flight before an offset."""
-        return [record.ack_id for each, record in self._in_flight.items() if each < offset]
+        return [ack_id for ack_id, delivery in self._in_flight.items() if delivery.record.offset < offset]
 
-    def nack(self, offset: int, attempt: int, after_ms: int, *, reject: bool) -> bool:
+    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> bool:
         """Redeliver a record after `after_ms`, or never with `reject`. Returns False if it is no longer in flight."""
-        found = self._in_flight.get(offset)
-        if found is None or found.attempt != attempt:
+        delivery = self._in_flight.get(ack_id)
+        if delivery is None:
             return False
-        reason = REJECTED if reject else NACKED
-        self.dispatcher.failed(
-            offset, reason, Failure(reject, after_ms, expires_ms=expires_at_ms(found.record.headers))
-        )
-        self._end_delivery(found)
+        failure = Failure(reject, after_ms, expires_ms=expires_at_ms(delivery.record.headers))
+        self.dispatcher.failed(delivery.record.offset, REJECTED if reject else NACKED, failure)
+        self._end_delivery(delivery)
         return True
 
-    def return_unprocessed(self, offset: int, attempt: int) -> None:
+    def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        found = self._in_flight.get(offset)
-        if found is None or found.attempt != attempt:
-            return
-        self.dispatcher.returned(offset)
-        self._end_delivery(found)
+        if (delivery := self._in_flight.get(ack_id)) is not None:
+            self.dispatcher.returned(delivery.record.offset)
+            self._end_delivery(delivery)
 
     def nack_too_large(self, delivery: DeliveredRecord, reason: str) -> None:
         """Count a record that its client cannot receive as a failed delivery."""
@@ -266,16 +274,14 @@ class InFlightRecords:
 
         All its records count as delivered except `unsent`. alone: it had only one record.
         """
-        for offset, delivery in tuple(self._in_flight.items()):
+        for delivery in tuple(self._in_flight.values()):
             if delivery is not unsent:
-                self.dispatcher.abandoned(offset, alone=alone)
+                self.dispatcher.abandoned(delivery.record.offset, alone=alone)
                 self._end_delivery(delivery)
 
     def _end_delivery(self, delivery: DeliveredRecord) -> None:
-        del self._in_flight[delivery.record.offset]
+        del self._in_flight[delivery.ack_id]
         self._limit.refund(delivery.size)
-        if not self._in_flight:
-            self._empty.set()
         self.wake()
 
     async def drain(self, max_wait_s: float) -> None:
@@ -302,7 +308,7 @@ class InFlightRecords:
         for delivery in out.values():
             self._limit.refund(delivery.size)
         # A record that was just fetched may be in both collections.
-        for offset in dict.fromkeys((*(run.offset for run in runs), *out)):
+        for offset in dict.fromkeys((*(run.offset for run in runs), *(sent.record.offset for sent in out.values()))):
             self.dispatcher.returned(offset)
 
     def release(self) -> None:

@@ -4,7 +4,7 @@ import asyncio
 from collections.abc import Iterable, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
-from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id
+from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of
 from ottla.cluster.messaging.consumers.in_flight_records import (
     DeliveredRecord,
     InFlightLimit,
@@ -97,20 +97,25 @@ class OutstandingRecords:
 
     def take_records(self, max_bytes: int, max_records: int) -> list[DeliveredRecord]:
         """Return the next records. Only the first one may exceed `max_bytes`."""
-        found: list[DeliveredRecord] = []
+        records: list[DeliveredRecord] = []
         size = 0
-        while len(found) < max_records and not self._must_wait_for_last():
-            record, self._held = self._held_record() or self._next_record(), None
-            if record is None:
+        # A turn for each record is slow, but priorities need it: their shares are counted in turns.
+        share = min(max_records, self._limit.free_records) // max(1, len(self._partitions))
+        per_turn = 1 if self._priorities else max(1, share)
+        while len(records) < max_records and not self._must_wait_for_last():
+            held, self._held = self._held_record(), None
+            turn = [held] if held else self._next_turn(min(per_turn, max_records - len(records)), max_bytes - size)
+            if not turn:
                 break
-            size += record.size
-            must_wait = record.alone and self.count > 1
-            if must_wait or (found and size > max_bytes):
-                self._held = record
+            records += turn
+            for record in turn:
+                size += record.size
+            must_wait = turn[-1].alone and self.count > 1
+            if must_wait or (len(records) > 1 and size > max_bytes):
+                self._held = records.pop()
                 break
-            found.append(record)
-            self._last = record
-        return found
+            self._last = turn[-1]
+        return records
 
     def _must_wait_for_last(self) -> bool:
         """Return whether the client has a record that may crash it. Such a record must be its only one."""
@@ -120,15 +125,14 @@ class OutstandingRecords:
         """Return the record that did not fit into the last response, unless its partition was released."""
         return self._held if self._held is not None and self.is_in_flight(self._held) else None
 
-    def _next_record(self) -> DeliveredRecord | None:
-        """Return the next record, from each partition in turn."""
+    def _next_turn(self, max_records: int, max_bytes: int) -> list[DeliveredRecord]:
+        """Return records of the partition whose turn it is, as `InFlightRecords.deliver` does."""
         while self._ready and not self._limit.is_spent:
             partition = self._ready.pop()
-            record = partition.next()
-            if record is not None:
+            if records := partition.deliver(max_records, max_bytes):
                 self._ready.add(partition, self._priority(partition))
-                return record
-        return None
+                return records
+        return []
 
     @property
     def count(self) -> int:
@@ -137,7 +141,7 @@ class OutstandingRecords:
 
     def is_in_flight(self, record: DeliveredRecord) -> bool:
         """Return whether a record is unsettled and still belongs to this consumer."""
-        partition = self._partitions.get(record.ack_id.partition(".")[0])
+        partition = self._partitions.get(reading_of(record.ack_id))
         return partition is not None and partition.is_in_flight(record)
 
     # Outcomes.
@@ -147,36 +151,43 @@ class OutstandingRecords:
 
         through: acknowledge all earlier records of their partitions, too. Raises InvalidRequestError.
         """
-        for text in ack_ids:
-            ack_id = parse_ack_id(text)
-            partition = self._partitions.get(ack_id.reading)
-            if partition is not None and through:
-                self.acknowledge(partition.ack_ids_before(ack_id.offset))
-            if partition is not None and partition.acknowledge(ack_id.offset, ack_id.attempt):
-                self._commits.add_ack(partition.dispatcher, text)
-            else:
-                self._commits.add_late_ack(text)
+        changed: dict[InFlightRecords, None] = {}
+        try:
+            for text in ack_ids:
+                partition = self._partitions.get(reading_of(text))
+                if partition is None:
+                    parse_ack_id(text)  # A malformed id is an error, not a late acknowledgement.
+                    self._commits.add_late_ack(text)
+                    continue
+                changed[partition] = None
+                if through:
+                    self.acknowledge(partition.ack_ids_before(parse_ack_id(text).offset))
+                if partition.acknowledge(text):
+                    self._commits.add_ack(partition.dispatcher, text)
+                else:
+                    self._commits.add_late_ack(text)
+        finally:
+            for partition in changed:
+                partition.wake()
         self._commit_and_wake_stream()
 
     def nack(self, text: str, after_ms: int, *, reject: bool) -> None:
         """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
-        ack_id = parse_ack_id(text)
-        partition = self._partitions.get(ack_id.reading)
-        if partition is None or not partition.nack(ack_id.offset, ack_id.attempt, after_ms, reject=reject):
+        partition = self._partitions.get(parse_ack_id(text).reading)
+        if partition is None or not partition.nack(text, after_ms, reject=reject):
             self._commits.add_late_ack(text)
         self._commit_and_wake_stream()
 
     def nack_too_large(self, record: DeliveredRecord, reason: str) -> None:
         """Count a record that exceeds the client's maximum size as a failed delivery."""
-        self._partitions[record.ack_id.partition(".")[0]].nack_too_large(record, reason)
+        self._partitions[reading_of(record.ack_id)].nack_too_large(record, reason)
         self._commit_and_wake_stream()
 
     def return_unprocessed(self, text: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        ack_id = parse_ack_id(text)
-        partition = self._partitions.get(ack_id.reading)
+        partition = self._partitions.get(parse_ack_id(text).reading)
         if partition is not None:
-            partition.return_unprocessed(ack_id.offset, ack_id.attempt)
+            partition.return_unprocessed(text)
             self._commit_and_wake_stream()
 
     def return_held_record(self) -> None:

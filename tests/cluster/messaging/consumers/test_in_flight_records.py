@@ -32,7 +32,7 @@ def test_a_backlog_is_read_only_when_the_client_asks_for_records() -> None:
         for portion in range(2):
             await asyncio.sleep(1)
             assert reader.advance.await_count == portion + 1
-            assert [each.record.offset for each in iter(records.next, None)] == [portion * PORTION]
+            assert [each.record.offset for each in records.deliver(10, 1 << 20)] == [portion * PORTION]
         await records.drain(0)
 
     simulate(run())
