@@ -5,7 +5,7 @@ import ctypes
 import errno
 import fcntl
 import os
-import shutil
+import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -19,14 +19,16 @@ from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import NO_DESCRIPTORS, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
+from ottla.storage.file_removal import remove_path
 from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
+from ottla.storage.sync_threads import SyncThreads
 from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")
 
 FOLDER_MODE, FILE_MODE = 0o750, 0o640
 """Owner and group only: the logs hold records and SCRAM keys."""
-SYNC_THREADS = 4
+SYNC_THREADS = WORK_THREADS = 4
 READ_THREADS = 8
 RECENT_BYTES = 8 << 20
 """Where the file system cannot tell what is cached, this much at the end of a file counts as cached."""
@@ -171,7 +173,7 @@ class RealDisk:
     Syncs run in its own threads. It belongs to one event loop.
     """
 
-    def __init__(self, root: Path | str, *, sync_threads: int = SYNC_THREADS) -> None:
+    def __init__(self, root: Path | str) -> None:
         self.root = Path(root)
         try:
             self.root.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
@@ -181,7 +183,8 @@ class RealDisk:
                 f"data directory {self.root} can't be used: {error.strerror}; name a folder that user {os.getuid()} "
                 "can write to"
             ) from error
-        self._threads = ThreadPoolExecutor(sync_threads, thread_name_prefix="disk")
+        self._sync_threads = SyncThreads(SYNC_THREADS)
+        self._threads = ThreadPoolExecutor(WORK_THREADS, thread_name_prefix="disk")
         self._read_threads = ThreadPoolExecutor(READ_THREADS, thread_name_prefix="read")
         self._read_slots = asyncio.Semaphore(READ_THREADS)
         self._background = BackgroundThread()
@@ -192,6 +195,7 @@ class RealDisk:
 
     def close_disk(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
+        self._sync_threads.stop_threads()
         self._threads.shutdown(wait=True)
         self._read_threads.shutdown(wait=True)
         self._background.stop_thread()
@@ -268,7 +272,7 @@ class RealDisk:
         if fd is None:
             return
         try:
-            await self._run([partial(write_data, fd)])
+            await self._sync_threads.run_jobs([partial(write_data, fd)])
         finally:
             file.unpin()
 
@@ -292,16 +296,18 @@ class RealDisk:
 
     async def _sync_all(self, fds: Sequence[int], folders: Sequence[str]) -> None:
         if len(fds) + len(folders) >= SYNCFS_FROM_FILES and self._syncfs:
-            await self._run([partial(sync_file_system, self._root_fd)])
+            await self._sync_threads.run_jobs([partial(sync_file_system, self._root_fd)])
             return
-        await self._run([partial(sync_data, fd) for fd in fds])
+        await self._sync_threads.run_jobs([partial(sync_data, fd) for fd in fds])
+        if not folders:
+            return
         try:
-            await self._run([partial(sync_path, self._full(name)) for name in folders])
+            await self._sync_threads.run_jobs([partial(sync_path, self._full(name)) for name in folders])
         except OSError as error:
             if error.errno not in NO_DESCRIPTORS or not self._syncfs:
                 raise
             # Syncing a folder needs a new descriptor, but the root is already open.
-            await self._run([partial(sync_file_system, self._root_fd)])
+            await self._sync_threads.run_jobs([partial(sync_file_system, self._root_fd)])
 
     async def work(self, job: Callable[[], T]) -> T:
         """Run long work in a thread."""
@@ -322,20 +328,6 @@ class RealDisk:
         """Run work that may take minutes in the background thread."""
         return await self._background.run_steps_in_thread(steps, still_good)
 
-    async def _run(self, jobs: Sequence[Callable[[], None]]) -> None:
-        """Run all jobs in the threads; waits for every one, even if cancelled, and then raises the first error."""
-        batch = _JobBatch(asyncio.get_running_loop(), len(jobs))
-        for job in jobs:
-            self._threads.submit(batch.work, job)
-        try:
-            await batch.over()
-        except asyncio.CancelledError:
-            # The threads use the descriptors until they are done.
-            await batch.over()
-            raise
-        if batch.error is not None:
-            raise batch.error
-
     async def sync_folder(self, path: str) -> None:
         """Make the names in a folder durable. Raises OSError."""
         folders = self._dirty_folders(f"{path}/")
@@ -347,7 +339,7 @@ class RealDisk:
         temporary = f"{self._full(path)}.{next(self._temporary)}.tmp"
         try:
             # This is a single job: a cancellation between two jobs would leave the file open.
-            await self._run([partial(_write_synced, temporary, data)])
+            await self._sync_threads.run_jobs([partial(_write_synced, temporary, data)])
             os.replace(temporary, self._full(path))
             self._names_changed(path)
         except BaseException:
@@ -358,8 +350,14 @@ class RealDisk:
 
     async def remove(self, path: str) -> None:
         """Remove a file or folder durably; no error if it does not exist. Raises OSError."""
-        full = self._full(path)
-        await self._run([partial(_remove, full)])
+        cancelled = threading.Event()
+        job = partial(remove_path, Path(self._full(path)), cancelled)
+        removal = asyncio.get_running_loop().run_in_executor(self._threads, job)
+        try:
+            await asyncio.wait([removal])
+        finally:
+            cancelled.set()
+            await run_uncancelled(removal)
         self._names_changed(path)
         await self.sync_folder(_parent(path))
 
@@ -405,44 +403,3 @@ def _write_synced(full: str, data: Buffer) -> None:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
-
-
-def _remove(full: str) -> None:
-    with suppress(FileNotFoundError):
-        if os.path.isdir(full) and not os.path.islink(full):
-            shutil.rmtree(full)
-        else:
-            os.unlink(full)
-
-
-class _JobBatch:
-    """A batch of jobs in threads, and a waiter for all of them. It takes one iteration of the event loop, where
-    `run_in_executor` and `asyncio.wait` take four; every acknowledgement waits for this.
-    """
-
-    def __init__(self, loop: asyncio.AbstractEventLoop, jobs: int) -> None:
-        self.error: Exception | None = None
-        self._loop = loop
-        self._left = jobs
-        self._waiter: asyncio.Future[None] | None = None
-
-    def work(self, job: Callable[[], None]) -> None:
-        """Run one job in a thread."""
-        error: Exception | None = None
-        try:
-            job()
-        except Exception as caught:  # noqa: BLE001 - it is raised where the batch is waited for
-            error = caught
-        self._loop.call_soon_threadsafe(self._one_done, error)
-
-    async def over(self) -> None:
-        """Wait until all jobs are done."""
-        if self._left:
-            self._waiter = self._loop.create_future()
-            await self._waiter
-
-    def _one_done(self, error: Exception | None) -> None:
-        self._left -= 1
-        self.error = self.error or error
-        if not self._left and self._waiter is not None and not self._waiter.done():
-            self._waiter.set_result(None)

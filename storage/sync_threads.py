@@ -1,0 +1,85 @@
+"""The threads that sync files. Every acknowledgement waits for them, so they do less than an executor: a job needs no
+future and no lock, and its end takes one iteration of the event loop instead of four.
+"""
+
+import asyncio
+from collections.abc import Callable, Sequence
+from queue import SimpleQueue
+from threading import Thread
+
+Job = Callable[[], None]
+
+
+class SyncThreads:
+    """At most `max_threads` threads, which start when they are needed. It belongs to one event loop."""
+
+    def __init__(self, max_threads: int) -> None:
+        self._max_threads = max_threads
+        self._threads: list[Thread] = []
+        self._queue: SimpleQueue[tuple[_JobBatch, Job] | None] = SimpleQueue()
+        self._pending = 0
+
+    async def run_jobs(self, jobs: Sequence[Job]) -> None:
+        """Run all jobs; waits for every one, even if cancelled, and then raises the first error."""
+        assert self._max_threads, "the threads have stopped"
+        while len(self._threads) < min(self._pending + len(jobs), self._max_threads):
+            thread = Thread(target=self._serve, name="sync", daemon=True)
+            thread.start()
+            self._threads.append(thread)
+        batch = _JobBatch(asyncio.get_running_loop(), len(jobs))
+        self._pending += len(jobs)
+        for job in jobs:
+            self._queue.put((batch, job))
+        try:
+            await batch.over()
+        except asyncio.CancelledError:
+            # The threads use the descriptors until they are done.
+            await batch.over()
+            raise
+        finally:
+            self._pending -= len(jobs)
+        if batch.error is not None:
+            raise batch.error
+
+    def stop_threads(self) -> None:
+        """Wait for all jobs and end the threads."""
+        self._max_threads = 0
+        for _ in self._threads:
+            self._queue.put(None)
+        while self._threads:
+            self._threads.pop().join()
+
+    def _serve(self) -> None:
+        for batch, job in iter(self._queue.get, None):
+            batch.work(job)
+
+
+class _JobBatch:
+    """A batch of jobs in threads, and a waiter for all of them."""
+
+    def __init__(self, loop: asyncio.AbstractEventLoop, jobs: int) -> None:
+        self.error: Exception | None = None
+        self._loop = loop
+        self._left = jobs
+        self._waiter: asyncio.Future[None] | None = None
+
+    def work(self, job: Callable[[], None]) -> None:
+        """Run one job in a thread."""
+        error: Exception | None = None
+        try:
+            job()
+        except Exception as caught:  # noqa: BLE001 - it is raised where the batch is waited for
+            error = caught
+        self._loop.call_soon_threadsafe(self._one_done, error)
+
+    async def over(self) -> None:
+        """Wait until all jobs are done."""
+        if self._left:
+            self._waiter = self._loop.create_future()
+            await self._waiter
+
+    def _one_done(self, error: Exception | None) -> None:
+        self._left -= 1
+        self.error = self.error or error
+        if not self._left and self._waiter is not None and not self._waiter.done():
+            self._waiter.set_result(None)
