@@ -12,6 +12,7 @@ batch its base offset and leader epoch without touching the checksum.
 
 from collections.abc import Iterator
 from struct import Struct
+from sys import maxsize
 from typing import NamedTuple
 
 from crc32c import crc32c
@@ -180,7 +181,13 @@ def iter_validated(buffer: Buffer) -> Iterator[tuple[int, BatchHeader]]:
 
 
 def whole_batches(
-    buffer: Buffer, *, end_offset: int, expected: int | None, epochs: tuple[int, int], verified: int = 0
+    buffer: Buffer,
+    *,
+    end_offset: int,
+    expected: int | None,
+    epochs: tuple[int, int],
+    verified: int = 0,
+    max_batches: int = maxsize,
 ) -> tuple[int, int, bool]:
     """Return how far undamaged whole batches reach, stopping before one that ends at or past `end_offset`.
 
@@ -194,7 +201,8 @@ def whole_batches(
     size, position, next_offset = len(buffer), 0, -1
     view, low_high = memoryview(buffer), range(epochs[0], epochs[1] + 1)
     frame, checksum, overhead = _FRAME.unpack_from, crc32c, LENGTH_OVERHEAD
-    while size - position >= HEADER_BYTES:
+    while size - position >= HEADER_BYTES and max_batches:
+        max_batches -= 1
         base, length, epoch, magic, crc, _, last_delta = frame(buffer, position)
         end = position + length + overhead
         if (

@@ -207,8 +207,9 @@ class PartitionLog:
     ) -> memoryview:
         """Read whole batches from the one that contains `offset`, none that ends past `end_offset`; may be empty.
 
-        Their CRCs were checked. The first batch may begin before `offset`. With `min_one_batch` it is returned even
-        if it exceeds `max_bytes`. reads: from `read_without_blocking`, which the event loop must use.
+        It returns a bounded part of one segment, so more may follow. The CRCs were checked. The first batch may begin
+        before `offset`. With `min_one_batch` it is returned even if it exceeds `max_bytes`.
+        reads: from `read_without_blocking`, which the event loop must use.
         Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.
         """
         return log_lookup.read(self._state, offset, max_bytes, end_offset, min_one_batch, reads)

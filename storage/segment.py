@@ -34,6 +34,10 @@ INDEX_VERSION = 1
 WITH_TRANSACTIONS = 2
 """The version of the offset index of a segment that also needs a transaction index."""
 RELATIVE_OFFSET_MAX = 2**31 - 1
+READ_BYTES_MAX, READ_BATCHES_MAX = 2 << 20, 2000
+"""The limits of one read, except for a single larger batch. They bound its time on the event loop. Larger buffers would
+also need fresh pages from the kernel, which cost more than the copy.
+"""
 _CURSORS_MAX = 16
 _EMPTY = memoryview(b"")
 _transactions_decoder = msgspec.msgpack.Decoder(tuple[int, TransactionIndex])
@@ -220,6 +224,7 @@ class Segment:
             expected=None if self.name.gaps else expected,
             epochs=epochs,
             verified=verified,
+            max_batches=READ_BATCHES_MAX,
         )
         if used > verified and self.verified is not None:
             self.verified.add(position, position + used)
@@ -426,7 +431,8 @@ class Segment:
 
 def _read_chunk(position: int, size: int, max_bytes: int, min_one: bool, read: ReadAt) -> memoryview:
     """Read at least a header, and with `min_one` the first batch, from a file of `size` bytes."""
-    chunk = read(position, min(max(max_bytes, HEADER_BYTES), size - position))
-    if min_one and len(chunk) >= HEADER_BYTES and len(chunk) < (first := batch_size(chunk)) <= size - position:
+    chunk = read(position, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, size - position))
+    first = batch_size(chunk) if len(chunk) >= HEADER_BYTES else 0
+    if len(chunk) < first <= size - position and (min_one or first <= max_bytes):
         return read(position, first)
     return chunk

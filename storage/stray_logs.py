@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records import stream
 from ottla.storage.disk import shortage
-from ottla.storage.disk_reads import read_without_blocking
+from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import DiskFullError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
@@ -192,12 +192,16 @@ class StrayLogs:
 async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIterator[memoryview]:
     """Read a log in pieces, between which other tasks run."""
     unchanged = log.unchanged()
-    while offset < end_offset and len(batches := log.read(offset, READ_BYTES, end_offset=end_offset)):
+
+    def read(reads: DiskReads) -> memoryview:
+        if log.offline is not None or not unchanged():
+            raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
+        return log.read(offset, READ_BYTES, end_offset=end_offset, reads=reads)
+
+    while batches := await read_without_blocking(read):
         yield batches
         offset = stream.end_offset(batches)
         await asyncio.sleep(0)
-        if log.offline is not None or not unchanged():
-            raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
 
 
 def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import UnknownLeaderEpochError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
@@ -224,8 +225,8 @@ class FetchService:
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
-        if len(requests) > A_ROUND:
-            # The event loop ran other work during the first read, before the callbacks were registered.
+        if len(requests) > A_ROUND or any(result.batches for result in under_way.results):
+            # The event loop may have run other work during the first read, before the callbacks were registered.
             for index in range(len(requests)):
                 if index % A_ROUND == A_ROUND - 1:
                     await asyncio.sleep(0)
@@ -273,7 +274,10 @@ class _PartialFetch:
 
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
+        yield_budget = YieldBudget()
         for number, index in enumerate(indexes, 1):
+            if self._found_bytes:
+                await yield_budget.pause()
             if not self._read_from_cache(index):
                 await self._read_from_disk(index)
             if number % A_ROUND == 0:
@@ -305,7 +309,15 @@ class _PartialFetch:
 
     def is_over(self, min_bytes: int) -> bool:
         """Whether there is enough data, or a result that the client must get now."""
-        return self._found_bytes >= min_bytes or self._disk_reads > 0 or any(each.urgent for each in self.results)
+        if self._found_bytes >= min_bytes or self._disk_reads > 0 or any(result.urgent for result in self.results):
+            return True
+        return self._found_bytes > 0 and sum(map(self._available_bytes, self._requests, self.results)) >= min_bytes
+
+    def _available_bytes(self, request: FetchPosition, result: Fetched) -> int:
+        """A read that has left records behind counts as full, as in Kafka: it would not grow by waiting."""
+        is_uncommitted = self._reader.isolation is Isolation.READ_UNCOMMITTED
+        end = result.high_watermark if is_uncommitted else result.last_stable_offset
+        return request.max_bytes if result.batches and result.next_offset < end else len(result.batches)
 
 
 class _ChangedPartitions:

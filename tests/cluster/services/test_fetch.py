@@ -22,8 +22,9 @@ from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.segment import READ_BATCHES_MAX, READ_BYTES_MAX
 from tests.callers import ANYBODY
-from tests.cluster.replication.replicas import append, lead, replica
+from tests.cluster.replication.replicas import append, flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, run
 
@@ -383,3 +384,21 @@ def test_a_new_leader_does_not_guess_what_is_the_latest_offset() -> None:
     state = partition.leader()
     state.follower_acked(2, 2, log_end_offset=2, broker_epoch=1, now_ms=0)
     assert run(offsets.find(ANYBODY, "t", 0, OffsetQuery.LATEST, -1)).offset == 2
+
+
+@pytest.mark.parametrize(("size", "count", "expected"), [(1, 1500, READ_BATCHES_MAX), (READ_BYTES_MAX // 3, 2, 2)])
+def test_a_read_is_bounded_and_then_does_not_wait_for_min_bytes(size: int, count: int, expected: int) -> None:
+    partition, max_bytes = leading(), 50 << 20
+    for _ in range(2):
+        partition.append_as_leader(batch(bytes(size)) * count, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+    flush(partition)
+    [result], took_s = fetch(handler(partition), at(0, max_bytes=max_bytes), wait_s=5, least=max_bytes, most=max_bytes)
+    assert (result.next_offset, took_s) == (expected, 0)
+
+
+def test_a_batch_above_the_size_of_a_read_is_returned_if_the_client_allows_it() -> None:
+    partition, max_bytes = leading(1), 2 * READ_BYTES_MAX
+    partition.log.reconfigure(LogConfig(max_message_bytes=max_bytes))
+    append(partition, bytes(READ_BYTES_MAX))
+    results, _ = fetch(handler(leading(0, 10), partition), at(0), at(0, 1, max_bytes=max_bytes), most=max_bytes)
+    assert [result.next_offset for result in results] == [1, 1]
