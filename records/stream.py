@@ -34,6 +34,15 @@ def end_offset(batches: Buffer) -> int:
             return int(base + last_delta + 1)
 
 
+def batch_count(batches: Buffer) -> int:
+    """Return the number of whole batches."""
+    position = count = 0
+    while position < len(batches):
+        position += _SPAN.unpack_from(batches, position)[1] + _LENGTH_OVERHEAD
+        count += 1
+    return count
+
+
 def decode_batches(batches: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) -> Iterator[Record]:
     """Decode all records except control records. Raises UnreadableBatchError while iterating."""
     for position, header in iter_headers(batches):

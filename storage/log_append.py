@@ -30,13 +30,14 @@ class AppendInfo(NamedTuple):
     """The offsets of appended batches: [base_offset, end_offset).
 
     duplicate: they had been appended before. append_time_ms: the leader's timestamp under LogAppendTime, otherwise
-    -1.
+    -1. batches: the bytes that a leader has written.
     """
 
     base_offset: int
     end_offset: int
     duplicate: bool
     append_time_ms: int
+    batches: Buffer = b""
 
 
 class TransactionalAppend(NamedTuple):
@@ -139,7 +140,7 @@ def _append(
     for (_, header), place in zip(checked, placed, strict=True):
         if header.producer_id >= 0:
             log.producers.update(header, place[1], now_ms, marker)
-    return AppendInfo(base, log.log_end_offset, False, stamp)
+    return AppendInfo(base, log.log_end_offset, False, stamp, data)
 
 
 def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None) -> AppendInfo:

@@ -100,7 +100,8 @@ class FrameAssembler:
         have = len(part)
         self._kept = min(length, max(self._max_bytes + 1, have))
         frame = bytearray(min(self._kept, max(FIRST_BYTES, TRUST * have)))
-        frame[:have] = part
+        # Assigning to the bytearray itself would first copy `part`.
+        memoryview(frame)[:have] = part
         self._frame, self._filled, self._length = frame, have, length
 
     def _describe_bad_frame(self, first: memoryview, length: int) -> str:

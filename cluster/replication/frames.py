@@ -14,11 +14,13 @@ import msgspec
 from ottla.storage.append_times import AppendTimes
 
 # Unacknowledged bytes over a whole stream: enough for two full frames in flight.
-WINDOW_BYTES = 2 << 20
-# Bytes of records in one frame (bigger frames cost allocation and throughput).
-FRAME_BYTES = 512 << 10
+WINDOW_BYTES = 4 << 20
+# Bytes of records in one frame. Each frame costs the follower a sync and an acknowledgement.
+FRAME_BYTES = 2 << 20
+# A batch counts as at least this many bytes of a frame, because the follower's event loop needs time for each.
+BATCH_BYTES_MIN = 1 << 10
 # Bytes of one partition in one frame, so that many partitions share a frame.
-PARTITION_BYTES = 256 << 10
+PARTITION_BYTES = 1 << 20
 # Partitions in one frame. Each takes its reader tens of microseconds, and thousands start when a broker returns.
 PARTITIONS_MAX = 500
 

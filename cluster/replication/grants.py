@@ -6,11 +6,11 @@ count the same bytes: those of batches that start below the high watermark in th
 
 from collections.abc import Callable, Mapping
 
-from ottla.cluster.replication.frames import PARTITION_BYTES
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
 
 NO_LIMIT = -1
+GRANT_BYTES = 256 << 10
 
 
 class Grants:
@@ -76,6 +76,6 @@ class Grants:
         self._wake()
 
     def _reserved(self) -> int:
-        granted = max(0, min(PARTITION_BYTES, self._quota.left))
+        granted = max(0, min(GRANT_BYTES, self._quota.left))
         self._quota.charge_bytes(granted)
         return granted

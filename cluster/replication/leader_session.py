@@ -12,6 +12,7 @@ from ottla.clock import Clock
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.peers.network import PeerStream
 from ottla.cluster.replication.frames import (
+    BATCH_BYTES_MIN,
     FRAME_BYTES,
     PARTITION_BYTES,
     PARTITIONS_MAX,
@@ -29,6 +30,7 @@ from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.node_log import get_logger
+from ottla.records.stream import batch_count
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import BatchTooLargeError, NotCachedError
 from ottla.storage.log_config import MAX_BATCH_BYTES
@@ -105,6 +107,8 @@ class LeaderSession:
         self._not_cached: dict[int, _Subscription] = {}
         """The subscriptions that wait for the disk. The first one stays here until its records are sent."""
         self._not_cached_changed = asyncio.Event()
+        self._appended: dict[int, LogRead] = {}
+        """By subscription: an append that is all it lacks, and need not be read back. There is at most one."""
         self._unreadable: dict[TopicIdPartition, str] = {}
 
     async def serve_follower(self) -> None:
@@ -141,7 +145,8 @@ class LeaderSession:
                     self._mark_ready(grant.subscription)
             if frame.appended_bytes:
                 self._bytes_in_flight = self._bytes_sent - frame.appended_bytes
-                self._wake.set()
+                if self._ready:
+                    self._wake.set()
 
     def _subscribe(self, request: Subscribe) -> None:
         identity = TopicIdPartition(request.topic_id, request.partition)
@@ -173,7 +178,7 @@ class LeaderSession:
         subscription = _Subscription(
             number, partition, request.leader_epoch, request.offset, request.granted, request.waits_for_room
         )
-        subscription.wake_data = lambda: self._mark_ready(number)
+        subscription.wake_data = lambda: self._note_append(number)
         subscription.wake_watermark = lambda: self._mark_late(number)
         partition.on_append.add(subscription.wake_data)
         partition.on_commit.add(subscription.wake_watermark)
@@ -254,7 +259,7 @@ class LeaderSession:
             data = self._next_data(self._subscriptions[number], room)
             if data is not None:
                 updates.append(data)
-                room -= len(data.batches)
+                room -= max(len(data.batches), BATCH_BYTES_MIN * batch_count(data.batches))
                 self._bytes_sent += len(data.batches)
                 self._bytes_in_flight += len(data.batches)
         return encode(LeaderFrame(updates)) if updates else None
@@ -297,6 +302,7 @@ class LeaderSession:
 
     def _next_batches(self, subscription: _Subscription, room: int) -> LogRead | None:
         """Return None while the subscription waits for the quota or the disk. Raises the errors of `_read`."""
+        appended = self._appended.pop(subscription.number, None)
         if (read := subscription.from_disk) is not None:
             subscription.from_disk = None
             self._end_disk_wait(subscription.number)
@@ -305,6 +311,8 @@ class LeaderSession:
             return read
         if subscription.number in self._not_cached or (max_bytes := self._allowed(subscription)) <= 0:
             return None
+        if appended is not None and len(appended.batches) <= min(room, max_bytes):
+            return appended
         try:
             return _read(subscription.partition, subscription.next_offset, min(room, max_bytes), DiskReads())
         except NotCachedError:
@@ -328,6 +336,14 @@ class LeaderSession:
             subscription.granted = max(0, subscription.granted - sent)
         if self._quota.slows(subscription.partition.identity):
             self._quota.charge_bytes(sent)
+
+    def _note_append(self, number: int) -> None:
+        subscription = self._subscriptions[number]
+        append = subscription.partition.current_append
+        self._appended.clear()
+        if append is not None and append.base_offset == subscription.next_offset:
+            self._appended[number] = LogRead(memoryview(append.batches), append.end_offset)
+        self._mark_ready(number)
 
     def _mark_ready(self, number: int) -> None:
         self._ready[number] = None

@@ -22,7 +22,7 @@ from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
-from ottla.storage.log_append import LeaderAppend
+from ottla.storage.log_append import AppendInfo, LeaderAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
@@ -82,6 +82,8 @@ class Partition:
         self.log = log
         self.role: LeaderState | FollowerState = FollowerState(-1, -1, log.log_start_offset)
         self.on_append: Callbacks[()] = Callbacks()
+        self.current_append: AppendInfo | None = None
+        """Set only while `on_append` runs, so that idle partitions hold no batches."""
         self.on_commit: Callbacks[()] = Callbacks()
         self.on_offline: Callbacks[()] = Callbacks()
         self.on_damage: Callbacks[Partition, int, LogDamagedError] = Callbacks()
@@ -199,7 +201,9 @@ class Partition:
             self._failed(error)
             raise
         if info.end_offset > end_before:
+            self.current_append = info
             self.on_append.run()
+            self.current_append = None
         return Appended(info.base_offset, info.end_offset, info.append_time_ms, state.leader_epoch, info.duplicate)
 
     def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:

@@ -16,8 +16,10 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
+from ottla.records.stream import batch_count
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
+from tests.storage.batches import NOW_MS, batch
 
 
 def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0) -> Subscribe:
@@ -206,5 +208,44 @@ def test_a_former_leader_notifies_its_followers() -> None:
         there.into.put_nowait(b"end")
         with pytest.raises(PeerGoneError):
             await serving
+
+    simulate(run())
+
+
+def test_a_frame_has_a_bounded_number_of_small_batches() -> None:
+    async def run() -> None:
+        leaders = [replica(1, index) for index in range(3)]
+        for leader in leaders:
+            lead(leader, 1)
+            leader.append_as_leader(batch(b"x") * 1500, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+        there, here = pipes()
+        session = LeaderSession(there, Led(*leaders), SetClock(), quota())
+        serving = asyncio.get_running_loop().create_task(session.serve_follower())
+        await here.send(encode(FollowerFrame([subscription(index + 1, index=index) for index in range(3)])))
+        for expected in ([1500, 1500], [1500]):
+            assert [batch_count(data.batches) for data in decode_leader_frame(await here.receive())] == expected
+        serving.cancel()
+        await asyncio.wait([serving])
+
+    simulate(run())
+
+
+def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        leader = replica(1)
+        lead(leader, 1)
+        there, here = pipes()
+        session = LeaderSession(there, Led(leader), SetClock(), quota())
+        serving = asyncio.get_running_loop().create_task(session.serve_follower())
+        await here.send(encode(FollowerFrame([subscription(1)])))
+        await here.receive()
+        for appends, reads in ((1, 0), (2, 1), (1, 0)):
+            monkeypatch.setattr(leader, "read", read := Mock(wraps=leader.read))
+            offsets = [append(leader, b"x") for _ in range(appends)]
+            [data] = decode_leader_frame(await here.receive())
+            assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1)
+            assert read.call_count == reads
+        serving.cancel()
+        await asyncio.wait([serving])
 
     simulate(run())
