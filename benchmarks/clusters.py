@@ -51,8 +51,7 @@ class ProcessCluster:
     ) -> None:
         """Start nothing yet. admin: librdkafka's settings with all rights. user: to be created; None if not secure."""
         self.client_settings: dict[str, Any] = {**(user.librdkafka_settings() if user else admin), **RECONNECT_QUICKLY}
-        self.no_fsync = {} if "kafka.Kafka" in next(iter(commands.values())) else {"flush.policy": "os"}
-        """The settings of a topic whose records are acknowledged from the page cache."""
+        self.is_kafka = any("kafka.Kafka" in command for command in commands.values())
         self._folder = folder
         self._commands = commands
         self._admin_settings = {**admin, **RECONNECT_QUICKLY}

@@ -5,7 +5,6 @@ the rate before the client or the disk does. "quota used" shows whether that was
 """
 
 import argparse
-import itertools
 import os
 import random
 import statistics
@@ -22,7 +21,7 @@ from confluent_kafka.cimpl import NewTopic
 
 from benchmarks.clusters import TIMEOUT_S, ProcessCluster
 from benchmarks.process_usage import cpu_s
-from benchmarks.workloads import REPLICAS, RETRY_QUICKLY, SteadyProducer, create_topic, is_in_sync, wait_until
+from benchmarks.workloads import REPLICAS, create_topic, gap_after_kill, is_in_sync, wait_until
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
@@ -135,18 +134,10 @@ def measure_gap(cluster: ProcessCluster, first_id: int) -> float:
     replicas = [node_ids[-1], *(other for other in range(1, REPLICAS + 1) if other != first_id)]
     admin.create_topics([NewTopic(topic, 1, replica_assignment=[replicas])])[topic].result(TIMEOUT_S)
     wait_until(lambda: is_in_sync(admin, topic, 1), f"{topic} has no leader")
-    producer = SteadyProducer(cluster, topic, RETRY_QUICKLY)
-    producer.send_for(2)
-    last_before_kill = len(producer.acks) - 1
     # The kernel kills the nodes with their parent.
-    cluster.kill_node(first_id)
-    producer.send_for(1)
-    producer.flush()
-    cluster.start_node(first_id)
-    wait_until(lambda: is_in_sync(admin, topic, 1), f"node {replicas[0]} is not in sync again")
+    gap_s = gap_after_kill(cluster, topic, first_id)
     _wait_for_nodes(cluster, REPLICAS * NODES_OF_KILLED_HOST)
-    pairs = itertools.pairwise(producer.acks[last_before_kill:])
-    return max(later.acked_s - earlier.acked_s for earlier, later in pairs)
+    return gap_s
 
 
 def main() -> None:

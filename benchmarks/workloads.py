@@ -138,7 +138,7 @@ def measure_round(cluster: ProcessCluster, seconds: float, generator: Path | Non
     topics.append(create_topic(admin, 1))
     produced = _produce(cluster, topics[-1], 100, seconds, UNBATCHED)
     figures["produce 100 B unbatched, records/s"] = produced.records / produced.elapsed_s
-    for durability, config in (("", {}), (" without fsync", cluster.no_fsync)):
+    for durability, config in (("", {}), (" without fsync", {} if cluster.is_kafka else {"flush.policy": "os"})):
         topics.append(create_topic(admin, 1, config))
         producer = SteadyProducer(cluster, topics[-1], {})
         producer.send_for(seconds)
@@ -157,17 +157,22 @@ def measure_failover(cluster: ProcessCluster) -> Figures:
     admin = AdminClient(cluster.client_settings)
     topic = create_topic(admin, 1)
     leader = admin.list_topics(topic, TIMEOUT_S).topics[topic].partitions[0].leader
-    producer = SteadyProducer(cluster, topic, RETRY_QUICKLY)
+    return {"gap in acknowledgements after a kill of the leader, s": gap_after_kill(cluster, topic, leader)}
+
+
+def gap_after_kill(cluster: ProcessCluster, topic: str, node_id: int) -> float:
+    """Return the longest wait between two acknowledgements, in seconds, for a topic with one partition."""
+    admin, producer = AdminClient(cluster.client_settings), SteadyProducer(cluster, topic, RETRY_QUICKLY)
     producer.send_for(2)
     last_before_kill = len(producer.acks) - 1
-    cluster.kill_node(leader)
+    cluster.kill_node(node_id)
     producer.send_for(1)
     producer.flush()
     pairs = itertools.pairwise(producer.acks[last_before_kill:])
     gap_s = max(later.acked_s - earlier.acked_s for earlier, later in pairs)
-    cluster.start_node(leader)
-    wait_until(lambda: is_in_sync(admin, topic, 1), f"node {leader} is not in sync again")
-    return {"gap in acknowledgements after a kill of the leader, s": gap_s}
+    cluster.start_node(node_id)
+    wait_until(lambda: is_in_sync(admin, topic, 1), f"node {node_id} is not in sync again")
+    return gap_s
 
 
 def _producer(cluster: ProcessCluster, settings: dict[str, Any]) -> Producer:

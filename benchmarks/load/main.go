@@ -1,6 +1,7 @@
 // A load generator that needs much less processor time than one in Python.
 //
 //	load BOOTSTRAP TOPIC produce MILLISECONDS VALUE_BYTES
+//	load BOOTSTRAP TOPIC produce-keys MILLISECONDS VALUE_BYTES PRODUCERS
 //	load BOOTSTRAP TOPIC consume RECORDS
 //
 // It prints the number of records that were acknowledged or received.
@@ -38,20 +39,36 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func produce(topic string, duration time.Duration, size int) (records int) {
+func produce(topic string, duration time.Duration, size int, producers int, hasKeys bool) (records int) {
 	client := connect(
 		kgo.ProducerLinger(5*time.Millisecond),
 		kgo.ProducerBatchMaxBytes(256<<10),
 		kgo.ProducerBatchCompression(kgo.NoCompression()),
-		kgo.MaxBufferedRecords(16<<20/size),
+		kgo.MaxBufferedRecords(16<<20/size/producers),
 	)
 	value := make([]byte, size)
 	rand.Read(value)
 	onDelivery := func(_ *kgo.Record, err error) { check(err) }
-	for began := time.Now(); records%100 != 0 || time.Since(began) < duration; records++ {
-		client.Produce(context.Background(), &kgo.Record{Topic: topic, Value: value}, onDelivery)
+	for began := time.Now(); records%10 != 0 || time.Since(began) < duration; records++ {
+		record := &kgo.Record{Topic: topic, Value: value}
+		if hasKeys {
+			record.Key = []byte(strconv.Itoa(records))
+		}
+		client.Produce(context.Background(), record, onDelivery)
 	}
 	check(client.Flush(context.Background()))
+	return records
+}
+
+// Keys spread the records over all partitions, so the batches are smaller.
+func produceKeys(topic string, duration time.Duration, size int, producers int) (records int) {
+	counts := make(chan int)
+	for range producers {
+		go func() { counts <- produce(topic, duration, size, producers, true) }()
+	}
+	for range producers {
+		records += <-counts
+	}
 	return records
 }
 
@@ -67,9 +84,14 @@ func consume(topic string, expected int) (records int) {
 
 func main() {
 	debug.SetGCPercent(400)
-	if os.Args[3] == "produce" {
-		fmt.Println(produce(os.Args[2], time.Duration(argument(4))*time.Millisecond, argument(5)))
-	} else {
-		fmt.Println(consume(os.Args[2], argument(4)))
+	switch topic := os.Args[2]; os.Args[3] {
+	case "produce":
+		fmt.Println(produce(topic, time.Duration(argument(4))*time.Millisecond, argument(5), 1, false))
+	case "produce-keys":
+		fmt.Println(produceKeys(topic, time.Duration(argument(4))*time.Millisecond, argument(5), argument(6)))
+	case "consume":
+		fmt.Println(consume(topic, argument(4)))
+	default:
+		log.Fatalf("there is no command %s: use produce, produce-keys or consume", os.Args[3])
 	}
 }
