@@ -25,7 +25,9 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
     """
     draft = Draft(image, random.Random(0), {}, next_offset)
     draft.emit(ProducerIds(next_id=image.next_producer_id + PRODUCER_IDS))
-    for node_id, broker in image.brokers.items():
+    # The other nodes of its host are likely to return. They are fenced last, so that they stay eligible leaders.
+    same_host = image.hosts().nodes_on_host_of(survivor)
+    for node_id, broker in sorted(image.brokers.items(), key=lambda item: item[0] in same_host):
         if node_id != survivor:
             brokers.fence(draft, FenceBroker(node_id=node_id, broker_epoch=broker.broker_epoch))
             while brokers.settle_some(draft, node_id).more:

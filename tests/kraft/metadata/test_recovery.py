@@ -23,3 +23,11 @@ def test_the_survivor_leads_its_in_sync_partitions_in_unused_leader_epochs() -> 
         assert new.leader == (3 if 3 in old.isr else -1)
         assert new.leader_epoch >= old.leader_epoch + LEADER_EPOCHS
     assert {node_id for node_id, broker in after.brokers.items() if broker.fenced} == {1, 2}
+
+
+def test_another_node_of_the_survivors_host_leads_when_it_returns() -> None:
+    lab = Lab(4, hosts="aabc")
+    lab.create("orders", (2, 3, 4))
+    lab.commit(recovery_records(lab.image, 1, next_offset=len(lab.log)))
+    lab.start(2)
+    assert lab.partition("orders", 0).leader == 2
