@@ -4,6 +4,7 @@ While a file system frees a large file, and above all while it discards its bloc
 milliseconds. So a large file first loses its name, and is then truncated in steps, with pauses.
 """
 
+import errno
 import fcntl
 import os
 import shutil
@@ -13,6 +14,7 @@ from pathlib import Path
 from threading import Event
 
 from ottla.clock import real_time
+from ottla.storage.disk import NO_DESCRIPTORS
 from ottla.storage.file_sync import sync_path
 
 STEP_BYTES = 4 << 20
@@ -27,8 +29,13 @@ def remove_path(path: Path, cancelled: Event) -> None:
     with suppress(FileNotFoundError):
         is_folder = path.is_dir() and not path.is_symlink()
         for file in list(path.iterdir()) if is_folder else [path]:
-            if file.lstat().st_size >= LARGE_BYTES and file.is_file() and os.access(file, os.W_OK):
-                _remove_in_steps(file, cancelled)
+            try:
+                if file.lstat().st_size >= LARGE_BYTES and file.is_file():
+                    _remove_in_steps(file, cancelled)
+            except OSError as error:
+                # A file that cannot be opened can still be removed at once.
+                if error.errno not in (errno.ENOENT, errno.EACCES, *NO_DESCRIPTORS):
+                    raise
         if is_folder:
             shutil.rmtree(path)
         else:

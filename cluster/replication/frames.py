@@ -21,6 +21,8 @@ FRAME_BYTES = 2 << 20
 BATCH_BYTES_MIN = 1 << 10
 # Bytes of one partition in one frame, so that many partitions share a frame.
 PARTITION_BYTES = 1 << 20
+# Bytes of one turn of a throttled replica, so that many replicas share a low rate.
+GRANT_BYTES = 256 << 10
 # Partitions in one frame. Each takes its reader tens of microseconds, and thousands start when a broker returns.
 PARTITIONS_MAX = 500
 

@@ -6,11 +6,11 @@ count the same bytes: those of batches that start below the high watermark in th
 
 from collections.abc import Callable, Mapping
 
+from ottla.cluster.replication.frames import GRANT_BYTES
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
 
 NO_LIMIT = -1
-GRANT_BYTES = 256 << 10
 
 
 class Grants:

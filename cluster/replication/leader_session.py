@@ -14,6 +14,7 @@ from ottla.cluster.peers.network import PeerStream
 from ottla.cluster.replication.frames import (
     BATCH_BYTES_MIN,
     FRAME_BYTES,
+    GRANT_BYTES,
     PARTITION_BYTES,
     PARTITIONS_MAX,
     WINDOW_BYTES,
@@ -326,7 +327,7 @@ class LeaderSession:
             return PARTITION_BYTES
         most = PARTITION_BYTES if subscription.granted < 0 else subscription.granted
         if most and self._quota.slows(subscription.partition.identity):
-            most = min(most, self._quota.left)
+            most = min(most, GRANT_BYTES, self._quota.left)
             if most <= 0:
                 self._slowed.join(subscription.number)
         return most
@@ -396,6 +397,7 @@ class LeaderSession:
         subscription = self._subscriptions.pop(number, None)
         self._ready.pop(number, None)
         self._late.pop(number, None)
+        self._appended.pop(number, None)
         self._slowed.leave(number)
         self._end_disk_wait(number)
         if subscription is not None:

@@ -10,7 +10,7 @@ from typing import Generic, NamedTuple, TypeVar
 from uuid import UUID
 
 from ottla.clock import Clock
-from ottla.cluster.replication.frames import PARTITION_BYTES
+from ottla.cluster.replication.frames import GRANT_BYTES
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.kraft.metadata.config_engine import INT64_MAX
 
@@ -122,7 +122,7 @@ class QuotaLine(Generic[Key]):
     def _due(self) -> None:
         self._timer = None
         # Serve only as many as the quota allows: more would have to wait again.
-        turns = -(-self._quota.left // PARTITION_BYTES)
+        turns = -(-self._quota.left // GRANT_BYTES)
         for key in list(self._waiting)[: max(0, turns)]:
             del self._waiting[key]
             self._serve(key)

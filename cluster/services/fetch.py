@@ -8,7 +8,6 @@ from typing import NamedTuple
 
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import UnknownLeaderEpochError
-from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
@@ -225,8 +224,8 @@ class FetchService:
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
-        if len(requests) > A_ROUND or any(result.batches for result in under_way.results):
-            # The event loop may have run other work during the first read, before the callbacks were registered.
+        if len(requests) > A_ROUND:
+            # The event loop ran other work during the first read, before the callbacks were registered.
             for index in range(len(requests)):
                 if index % A_ROUND == A_ROUND - 1:
                     await asyncio.sleep(0)
@@ -274,10 +273,7 @@ class _PartialFetch:
 
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
-        yield_budget = YieldBudget()
         for number, index in enumerate(indexes, 1):
-            if self._found_bytes:
-                await yield_budget.pause()
             if not self._read_from_cache(index):
                 await self._read_from_disk(index)
             if number % A_ROUND == 0:
@@ -317,7 +313,7 @@ class _PartialFetch:
         """A read that has left records behind counts as full, as in Kafka: it would not grow by waiting."""
         is_uncommitted = self._reader.isolation is Isolation.READ_UNCOMMITTED
         end = result.high_watermark if is_uncommitted else result.last_stable_offset
-        return request.max_bytes if result.batches and result.next_offset < end else len(result.batches)
+        return request.max_bytes if result.next_offset < end else len(result.batches)
 
 
 class _ChangedPartitions:

@@ -81,7 +81,7 @@ class Compactor:
         return done._replace(unreadable=unreported)
 
     async def stop(self) -> None:
-        """Stop permanently; on return this object uses no file of the log. This takes some milliseconds."""
+        """Stop permanently; on return this object uses no file of the log. It waits for a running removal."""
         self._stopped = True
         async with self._turn:
             pass

@@ -1,9 +1,11 @@
 """Large files are freed in steps, unless something else may still read them."""
 
+import errno
 import os
 import sys
 from pathlib import Path
 from threading import Event
+from unittest.mock import patch
 
 import pytest
 
@@ -59,3 +61,9 @@ def test_removing_a_link_does_not_change_its_target(segment: Path, tmp_path: Pat
         link.symlink_to(segment.parent if kind == "folder" else segment)
     remove_path(link, Event())
     assert (link.exists(), segment.stat().st_size) == (False, LARGE_BYTES)
+
+
+def test_a_file_is_removed_without_a_free_descriptor(segment: Path) -> None:
+    with patch.object(Path, "open", side_effect=OSError(errno.EMFILE, "too many open files")):
+        remove_path(segment, Event())
+    assert not segment.exists()

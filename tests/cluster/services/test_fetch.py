@@ -402,3 +402,8 @@ def test_a_batch_above_the_size_of_a_read_is_returned_if_the_client_allows_it() 
     append(partition, bytes(READ_BYTES_MAX))
     results, _ = fetch(handler(leading(0, 10), partition), at(0), at(0, 1, max_bytes=max_bytes), most=max_bytes)
     assert [result.next_offset for result in results] == [1, 1]
+
+
+def test_a_full_response_does_not_wait_for_min_bytes() -> None:
+    results, took_s = fetch(handler(leading(0, 600), leading(1, 600)), at(0), at(0, 1), wait_s=5, least=1000, most=1000)
+    assert ([result.next_offset for result in results], took_s) == ([1, 0], 0)
