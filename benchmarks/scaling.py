@@ -69,7 +69,8 @@ def section(name: str, costs: Mapping[int, Cost]) -> str:
 ```mermaid
 xychart-beta
     x-axis "{name}" {list(costs)}
-    y-axis "{CPU}" 0 --> {round(1.1 * max(bars))}
+    title "{CPU}"
+    y-axis 0 --> {round(1.1 * max(bars))}
     bar {bars}
 ```
 
