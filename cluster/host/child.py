@@ -85,6 +85,8 @@ class ChildNode:
             report(cause, self._config.log_format)
         if REPLACE_DIRECTORY in reason and self._config.node_id == self._resize.first_id:
             reason += f". Keep the folder {NODES_FOLDER} in it, which has the data of the host's other nodes"
+        if isinstance(cause, ListenerError) and self._config.node_id != self._resize.first_id:
+            reason += ". This node adds a multiple of `node.port.step` to the configured ports"
         needs_operator = isinstance(cause, ConfigurationError | ListenerError | DataDirectoryError)
         text = reason[:REASON_CHARACTERS_MAX].encode(errors="replace").decode()
         self._connection.send(msgspec.json.encode(NodeFailure(text, needs_operator)))
