@@ -10,11 +10,8 @@ import math
 from collections import deque
 from collections.abc import Coroutine
 from contextvars import Context, copy_context
-from functools import partial
 from heapq import heapify, heappop, heappush
 from typing import Any, TypeVar
-
-import msgspec
 
 from ottla.clock import IS_SIMULATED
 from ottla.lab.pausable_loop import PausableCallbacks
@@ -43,13 +40,16 @@ class _Task(asyncio.Task[Any]):
         return self._number
 
 
-class _Callback(msgspec.Struct, eq=False):
+class _Callback:
     """Replaces asyncio's Handle and TimerHandle, without their support for debugging."""
 
-    _when: float
-    function: Any
-    args: tuple[Any, ...]
-    _context: Context
+    __slots__ = ("_context", "_when", "args", "function")
+
+    def __init__(self, when: float, function: Any, args: tuple[Any, ...], context: Context | None) -> None:
+        self._when = when
+        self.function = function
+        self.args = args
+        self._context = copy_context() if context is None else context
 
     def when(self) -> float:
         return self._when
@@ -72,9 +72,6 @@ class SimLoop(asyncio.BaseEventLoop):
         self._scheduled: list[tuple[float, int, _Callback]]
         self._timers_max = SPARE_TIMERS
         self._ready: deque[Any]
-        # asyncio calls both for every future, so they run no Python code. There is no debug mode: `bool()` is False.
-        self.create_future = partial(asyncio.Future, loop=self)  # type: ignore[method-assign]
-        self.get_debug = bool  # type: ignore[method-assign]
         self.errors: list[dict[str, Any]] = []
         self.set_exception_handler(lambda _, context: self.errors.append(context))
 
@@ -110,7 +107,7 @@ class SimLoop(asyncio.BaseEventLoop):
         """Schedule a callback for the next round."""
         if self._closed:  # type: ignore[attr-defined]  # typeshed does not know it
             raise RuntimeError("Event loop is closed")
-        handle = _Callback(self._now_s, callback, args, copy_context() if context is None else context)
+        handle = _Callback(self._now_s, callback, args, context)
         self._ready.append(handle)
         return handle
 
@@ -121,11 +118,11 @@ class SimLoop(asyncio.BaseEventLoop):
         when = self._now_s + delay
         if when == self._now_s and delay > 0:
             when = math.nextafter(when, math.inf)
-        return self._set_timer(when, _Callback(when, callback, args, copy_context() if context is None else context))
+        return self._set_timer(when, _Callback(when, callback, args, context))
 
     def call_at(self, when: float, callback: Any, *args: Any, context: Any = None) -> Any:  # type: ignore[override]
         """Schedule a callback. Callbacks with equal times keep their order."""
-        return self._set_timer(when, _Callback(when, callback, args, copy_context() if context is None else context))
+        return self._set_timer(when, _Callback(when, callback, args, context))
 
     def _set_timer(self, when: float, timer: _Callback) -> _Callback:
         if 0 < when - self._now_s < RESOLUTION_S:
@@ -151,10 +148,7 @@ class SimLoop(asyncio.BaseEventLoop):
         due_s = self._now_s + RESOLUTION_S
         while timers and timers[0][0] < due_s:
             self._ready.append(heappop(timers)[2])
-        # Most rounds have one callback, for which a `range` is much slower than counting.
-        remaining = len(self._ready)
-        while remaining:
-            remaining -= 1
+        for _ in range(len(self._ready)):
             # A callback may replace `_ready` by pausing a node.
             handle = self._ready.popleft()
             if handle.function is not None:
