@@ -21,7 +21,7 @@ SKIP_PREFIX = "needs "
 
 def find_program(name: str) -> str | None:
     """Return a program's path. Also searches the folders of `.ci/install`, and those that PATH lacks on Debian."""
-    from_conda = sorted(ROOT.glob(".venv/kube*/bin"))
+    from_conda = [*sorted(ROOT.glob(".venv/kube*/bin")), ROOT / ".venv/seaweedfs/bin"]
     folders = [*from_conda, os.environ["PATH"], "/usr/sbin", *sorted(Path("/usr/lib/postgresql").glob("*/bin"))]
     return shutil.which(name, path=os.pathsep.join(map(str, folders)))
 
@@ -75,6 +75,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "prometheus": partial(_installed, "prometheus", "promtool"),
     "ruby": partial(_installed, "ruby", "grpc_tools_ruby_protoc"),
     "rust": partial(_installed, "cargo"),
+    "seaweedfs": partial(_installed, "weed"),
     "shared": SHARED.exists,
     "systemd": _can_boot_hosts,
 }

@@ -20,6 +20,7 @@ NIGHTLY = {
     "kubernetes": r"integration/kubernetes/",
     "console": r"integration/console/",
     "endurance": r"integration/(day|endurance)/",
+    "object-storage": r"integration/object_storage/",
     "upgrade": r"integration/upgrade/",
     "coordinator-kills": r"integration/test_coordinator_kills.py",
     "transaction-kills": r"integration/test_transaction_kills.py",
