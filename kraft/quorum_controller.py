@@ -43,6 +43,7 @@ from ottla.kraft.metadata.requests import (
     RebalanceLeaders,
     RegisterBrokerRequest,
     Request,
+    RestoreMetadata,
     SettleBroker,
 )
 from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
@@ -66,7 +67,15 @@ OVERLOADED_MS = 500
 
 # Administrators' requests may concern ten thousand partitions, so they are decided in a thread, and again if the
 # metadata have changed in the meantime. After the last try they are decided on the event loop.
-MAY_BE_LONG = (AlterConfigs, AlterPartitionReassignments, CreatePartitions, CreateTopics, DeleteTopics, ElectLeaders)
+MAY_BE_LONG = (
+    AlterConfigs,
+    AlterPartitionReassignments,
+    CreatePartitions,
+    CreateTopics,
+    DeleteTopics,
+    ElectLeaders,
+    RestoreMetadata,
+)
 TRIES_BESIDE_THE_LOOP = 3
 
 PROPOSALS_WAIT_S = 0.5

@@ -45,6 +45,8 @@ HIGH_WATERMARKS = Format("high watermark file")
 APPLIED_METADATA = Format("metadata position file")
 REPLICATION = Format("replication protocol")
 DELAYED_RECORD = Format("delayed record")
+MANIFEST = Format("manifest")
+RESTORE_POINT = Format("restore point")
 
 # A node writes these before it knows the level, so they keep their version and only get optional fields.
 IDENTITY_FILE = Format("identity file")

@@ -35,6 +35,12 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Segments whose last append was longer ago are deleted; -1: never."""
     retention_bytes: int = -1
     """The oldest segments are deleted while the log exceeds this size; -1: no limit."""
+    is_backed_up: bool = False
+    """Whether the leader uploads the records to an object store."""
+    local_retention_ms: int = -1
+    """With tiered storage, uploaded segments are deleted after this time; otherwise -1."""
+    local_retention_bytes: int = -1
+    """With tiered storage, uploaded segments are deleted while the log exceeds this size; otherwise -1."""
     compression_type: CompressionType = "producer"
     """The codec in which batches are stored; `producer`: unchanged."""
     cleanup_policy: CleanupPolicy = "delete"

@@ -11,6 +11,7 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from ottla.records.batch import HEADER_BYTES, BatchHeader, validate_batch
+from ottla.records.buffer import Buffer
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
 from ottla.records.transactions import AbortedTransaction
@@ -156,14 +157,9 @@ def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> Wit
                 break
             if header.max_timestamp < timestamp_ms:
                 continue
-            batch = yield from read_in_steps(partial(_TimedBatch, segment, position, header))
-            if batch.is_long:
-                yield batch
-            for number, (offset, when) in enumerate(batch.times(), 1):
-                if not number % RECORDS_PER_STEP:
-                    yield None
-                if when >= timestamp_ms and log.log_start_offset <= offset < end_offset:
-                    return TimestampedOffset(offset, when, header.partition_leader_epoch)
+            batch = yield from read_in_steps(partial(_read_batch, segment, position, header))
+            if record := (yield from batch.first_at_or_after(timestamp_ms, range(log.log_start_offset, end_offset))):
+                return record
     return None
 
 
@@ -177,14 +173,9 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
         if place is None:
             return None
         header = place[2]
-        batch = yield from read_in_steps(partial(_TimedBatch, *place))
-        if batch.is_long:
-            yield batch
-        for number, (offset, when) in enumerate(batch.times(), 1):
-            if not number % RECORDS_PER_STEP:
-                yield None
-            if when >= header.max_timestamp:
-                return TimestampedOffset(offset, when, header.partition_leader_epoch)
+        batch = yield from read_in_steps(partial(_read_batch, *place))
+        if record := (yield from batch.first_at_or_after(header.max_timestamp, range(end_offset))):
+            return record
         passed.add(header.base_offset)
 
 
@@ -260,17 +251,33 @@ class _Headers:
         return headers
 
 
-class _TimedBatch:
-    """The timestamps of one batch's records; a thread decompresses large batches. Raises LogDamagedError."""
+def _read_batch(segment: Segment, position: int, header: BatchHeader, reads: DiskReads) -> "TimedBatch":
+    packed = reads.from_cache(segment, position, lambda read: read(position, header.size))
+    try:
+        validate_batch(packed)
+    except (CorruptBatchError, InvalidRecordError) as error:
+        raise LogDamagedError(f"{segment.path} is damaged at byte {position}: {error}") from error
+    return TimedBatch(header, packed)
 
-    def __init__(self, segment: Segment, position: int, header: BatchHeader, reads: DiskReads) -> None:
+
+class TimedBatch:
+    """The timestamps of one batch's records; a thread decompresses large batches."""
+
+    def __init__(self, header: BatchHeader, packed: Buffer) -> None:
         self._header = header
-        self._packed = reads.from_cache(segment, position, lambda read: read(position, header.size))
+        self._packed = packed
         self._data: bytes | None = None
-        try:
-            validate_batch(self._packed)
-        except (CorruptBatchError, InvalidRecordError) as error:
-            raise LogDamagedError(f"{segment.path} is damaged at byte {position}: {error}") from error
+
+    def first_at_or_after(self, timestamp_ms: int, offsets: range) -> WithJobs[TimestampedOffset | None]:
+        """Return the first record within `offsets` whose timestamp is at least this one."""
+        if self.is_long:
+            yield self
+        for number, (offset, when) in enumerate(self.times(), 1):
+            if not number % RECORDS_PER_STEP:
+                yield None
+            if when >= timestamp_ms and offset in offsets:
+                return TimestampedOffset(offset, when, self._header.partition_leader_epoch)
+        return None
 
     @property
     def is_long(self) -> bool:

@@ -6,6 +6,7 @@ from itertools import pairwise
 
 from ottla.storage import append_times, log_checkpoint
 from ottla.storage.log_checkpoint import LogCheckpoint
+from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import save_snapshot, snapshot_of
 from ottla.storage.log_state import LogState
 from ottla.storage.retention import SegmentFacts, expired
@@ -123,11 +124,11 @@ class LogMaintenance:
         return True
 
 
-def expired_segments(log: LogState, now_ms: int, high_watermark: int) -> list[Segment]:
+def expired_segments(log: LogState, now_ms: int, high_watermark: int, config: LogConfig | None = None) -> list[Segment]:
     """Return the segments that may be deleted by time, size or log start: oldest first, never the active one."""
     count = expired(
         [SegmentFacts(s.base_offset, s.end_offset, s.size, s.last_append_ms) for s in log.segments],
-        log.config,
+        config or log.config,
         now_ms=now_ms,
         high_watermark=high_watermark,
         log_start_offset=log.log_start_offset,
@@ -145,6 +146,9 @@ def roll_is_due(log: LogState, now_ms: int) -> bool:
     due = due or log.log_start_offset >= log.log_end_offset
     if config.deletes and config.retention_ms >= 0:
         due = due or now_ms - active.last_append_ms > config.retention_ms
+    if len(log.segments) == 1:
+        # While an older segment waits for its upload, more segments would free nothing.
+        due = due or 0 <= config.local_retention_ms < age_ms or 0 <= config.local_retention_bytes < active.size
     if config.compacts:
         # The active segment is never compacted.
         due = due or age_ms >= config.max_compaction_lag_ms

@@ -314,6 +314,11 @@ class PartitionLog:
         """
         log_maintenance.correct_times(self._state, first_ms, last_ms, by_ms)
 
+    def expired_offset(self, config: LogConfig, now_ms: int, end_offset: int) -> int:
+        """Return the end of the segments below `end_offset` that have expired under these settings, or 0."""
+        segments = log_maintenance.expired_segments(self._state, now_ms, end_offset, config)
+        return segments[-1].end_offset if segments else 0
+
     async def delete_expired(self, now_ms: int, high_watermark: int) -> int:
         """Delete the oldest segments that have expired by time, size or log start; returns how many.
 

@@ -1,7 +1,6 @@
 """Creates, finds, opens and removes the segment files in a log's folder.
 
-All other modules get segments here and read them through `Segment.file`. So segments that are stored elsewhere
-(tiered storage, KIP-405) would be added here.
+All other modules get segments here and read them through `Segment.file`.
 """
 
 from ottla.storage.disk import Disk, DiskFile

@@ -96,7 +96,11 @@ class CoordinatorRuntime(Generic[MachineT]):
         for number in self._topic.partitions:
             identity = TopicIdPartition(self._topic.topic_id, number)
             partition = self._replicas.partitions.get(identity)
-            if partition is not None and isinstance(partition.role, LeaderState):
+            if (
+                partition is not None
+                and isinstance(partition.role, LeaderState)
+                and not partition.remote.is_downloading
+            ):
                 yield identity, partition.leader_epoch
 
     def _start_shard(self, identity: TopicIdPartition) -> None:

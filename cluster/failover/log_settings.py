@@ -5,9 +5,18 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from ottla.kraft.metadata.effective_config import ConfigLayers, broker_value, config_layers, topic_config, topic_value
+from ottla.kraft.metadata.effective_config import (
+    ConfigLayers,
+    broker_value,
+    config_layers,
+    store_url,
+    topic_config,
+    topic_value,
+)
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
+from ottla.kraft.metadata.remote_config import TIERED_KEY
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import INT64_MAX, MAX_BATCH_BYTES, LogConfig
 
@@ -38,6 +47,9 @@ class TopicSettings:
                 self._found.clear()
             where = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
             log = structs.replace(log_config(where), metadata_level=image.metadata_level)
+            # A restore aborts all open transactions, so it needs no state of their coordinators.
+            if store_url(image) and topic != TRANSACTIONS_TOPIC:
+                log = _with_object_store(log, where)
             if takes_copies(topic):
                 log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES)
             found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
@@ -54,6 +66,13 @@ class TopicSettings:
             self._found.clear()
         for topic in changed[ResourceType.TOPIC]:
             self._found.pop(topic, None)
+
+
+def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
+    if log.compacts or not topic_value(layers, TIERED_KEY):
+        return structs.replace(log, is_backed_up=True)
+    local_ms, local_bytes = (max(topic_value(layers, f"local.retention.{unit}"), -1) for unit in ("ms", "bytes"))
+    return structs.replace(log, is_backed_up=True, local_retention_ms=local_ms, local_retention_bytes=local_bytes)
 
 
 def log_config(found: ConfigLayers) -> LogConfig:

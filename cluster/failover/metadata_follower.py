@@ -128,6 +128,10 @@ class MetadataFollower:
             self._wake.set()
         if old.configs is not image.configs or old.metadata_level != image.metadata_level or old is EMPTY_IMAGE:
             self._configure(old)
+        if old.remote_logs is not image.remote_logs:
+            for topic_id, logs in image.remote_logs.items():
+                for number in logs if logs is not old.remote_logs.get(topic_id) else ():
+                    self._update_remote_log(TopicIdPartition(topic_id, number))
         changes = local_changes(old, image, self._node_id)
         if changes:
             self._apply_changes(changes, old)
@@ -189,8 +193,13 @@ class MetadataFollower:
             return False
         return self._replicas.adopt(identity, topic, self._log_config(topic))
 
+    def _update_remote_log(self, identity: TopicIdPartition) -> None:
+        if (partition := self._replicas.partitions.get(identity)) is not None:
+            partition.remote = self._image.remote_log(*identity)
+
     def _begin_epoch(self, replica: LocalReplica) -> None:
         identity, topic, registration = replica
+        self._update_remote_log(identity)
         if registration.leader == self._node_id:
             self._replicas.lead(identity, registration, self.min_insync_replicas(topic))
         else:

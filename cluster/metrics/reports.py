@@ -212,7 +212,7 @@ def offset_in(sample: Sequence[float], partition: int) -> int:
 
 def _led(partition: Partition) -> LedPartition:
     number = partition.identity.partition
-    start = partition.log.log_start_offset
+    start = partition.start_offset
     return LedPartition(partition.topic, number, start, partition.high_watermark)
 
 

@@ -5,6 +5,7 @@ simulator runs this same class (docs/ARCHITECTURE.md). `Lifecycle` starts and st
 """
 
 import random
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock, SystemClock
@@ -47,6 +48,8 @@ from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishServi
 from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import PeerNetwork
@@ -66,6 +69,7 @@ from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.open_transactions import OpenTransactionService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
@@ -88,6 +92,7 @@ from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
 from ottla.node_log import get_logger
+from ottla.object_store.store import ObjectStore
 from ottla.storage.disk import Disk
 from ottla.storage.errors import REPLACE_DIRECTORY
 from ottla.storage.log_config import LogConfig
@@ -108,6 +113,8 @@ class BrokerEnvironment(NamedTuple):
     rng: random.Random
     wall_clock: SystemClock
     counters: NodeCounters
+    open_store: Callable[[str], ObjectStore] | None = None
+    """Replaces real buckets and folders."""
 
 
 class Broker:
@@ -140,6 +147,7 @@ class Broker:
         self._make_groups()
         self._make_handlers()
         self._make_transactions()
+        self._make_object_storage()
         self._make_publishing()
         self._make_deliveries()
         self._make_reporting()
@@ -308,9 +316,9 @@ class Broker:
         """Create the services for client requests, which all listeners share."""
         traffic = self.environment.counters.traffic
         self.produce = ProduceService(self.partitions, self.clock, traffic)
-        self.fetch = FetchService(self.partitions, traffic)
-        self.offsets = OffsetService(self.partitions)
-        self.delete_records = DeleteRecordsService(self.partitions)
+        self.fetch = FetchService(self.partitions, traffic, self._remote_tier)
+        self.offsets = OffsetService(self.partitions, self._remote_tier)
+        self.delete_records = DeleteRecordsService(self.partitions, self._remote_tier)
         self.admin = AdminService(
             self.node_id,
             StartupTopicCreation(self.controller_client, self.voters, self.metadata),
@@ -355,6 +363,26 @@ class Broker:
             self.authorizer,
         )
         self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
+
+    def _make_object_storage(self) -> None:
+        dependencies = StorageDependencies(
+            self.config,
+            self.metadata,
+            self.replicas,
+            self.driver,
+            self.controller,
+            self.controller_client,
+            self.transaction_coordinators,
+            self.clock,
+            self.environment.rng,
+            self.environment.disk,
+            self.environment.open_store,
+        )
+        self.object_storage = ObjectStorageService(dependencies, self.rpc, self.controller_location)
+        self.admin.check_store = self.object_storage.check_store
+
+    def _remote_tier(self) -> RemoteTier:
+        return self.object_storage.runtime
 
     def _make_publishing(self) -> None:
         """Create the services with which any node accepts records for any partition."""
@@ -419,6 +447,7 @@ class Broker:
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
         self.follower.on_roles.add(self.coordinators.roles_changed)
+        self.follower.on_roles.add(self.object_storage.roles_changed)
         self.follower.on_roles.add(self.pulls.roles_changed)
         self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
         self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)

@@ -155,7 +155,7 @@ def _replica(partition: Partition) -> ReplicaFacts:
         state is not None,
         partition.offline is not None,
         partition.log.size_bytes,
-        partition.log.log_start_offset,
+        partition.start_offset,
         partition.log.log_end_offset,
         0 if state is None else len(state.replicas),
         0 if state is None else len(state.isr),

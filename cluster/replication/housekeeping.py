@@ -132,7 +132,8 @@ class Housekeeping:
             await partition.log.checkpoint()
 
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
-        deleted = await partition.log.delete_expired(now_ms, partition.high_watermark)
+        end_offset = partition.log.log_start_offset if partition.uses_object_store else partition.high_watermark
+        deleted = await partition.log.delete_expired(now_ms, end_offset)
         if deleted:
             # Followers learn the new log start offset even when nothing is written.
             partition.high_watermark_moved()
@@ -144,11 +145,16 @@ class Housekeeping:
             )
 
     async def _compact(self, partition: Partition, now_ms: int) -> None:
+        end_offset = partition.high_watermark
+        if partition.uses_object_store:
+            has_remote_part = partition.start_offset < partition.log.log_start_offset
+            if has_remote_part or partition.is_replacing_backup or partition.remote.is_downloading:
+                return
+            # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
+            end_offset = min(end_offset, partition.uploaded_offset)
         registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
-        done = await partition.log.compact(
-            high_watermark=partition.high_watermark, now_ms=now_ms, all_in_sync=all_in_sync
-        )
+        done = await partition.log.compact(high_watermark=end_offset, now_ms=now_ms, all_in_sync=all_in_sync)
         if done.unreadable:
             log.warning(
                 "compaction skipped batches that cannot be read",

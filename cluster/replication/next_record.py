@@ -30,8 +30,8 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
     """Search from an offset on. After 8 MiB or `reads_max`, the rest counts as unread. Raises the errors of a read."""
     for max_bytes in READ_BYTES[:reads_max]:
         await asyncio.sleep(0)
-        offset = max(offset, partition.log.log_start_offset)
-        if offset >= partition.high_watermark:
+        offset = max(offset, partition.start_offset)
+        if not partition.log.log_start_offset <= offset < partition.high_watermark:
             break
         batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))
         for _, header in iter_headers(batches):

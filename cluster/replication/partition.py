@@ -16,6 +16,7 @@ from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
+from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, stays_local
 from ottla.kraft.waiting import fail
 from ottla.records import stream
 from ottla.records.buffer import Buffer
@@ -92,6 +93,10 @@ class Partition:
         """The leader may lack acknowledged records of earlier leader epochs."""
         self.unconfirmed_end = 0
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
+        self.is_replacing_backup = False
+        """Compaction waits meanwhile: the new copy could get a record but miss its tombstone."""
+        self.remote = NO_REMOTE_LOG
+        """As in the newest metadata."""
         self._node_id = node_id
         self._guard = guard if guard is not None else DiskGuard(log.disk)
         self._waiters: deque[Waiter] = deque()
@@ -101,6 +106,27 @@ class Partition:
     def name(self) -> str:
         """Return `topic-partition` for messages."""
         return f"{self.topic}-{self.identity.partition}"
+
+    @property
+    def start_offset(self) -> int:
+        """The first offset for clients. Records below `log.log_start_offset` are only in an object store."""
+        remote = self.remote
+        return remote.start_offset if remote.chains else max(remote.start_offset, self.log.log_start_offset)
+
+    @property
+    def uploaded_offset(self) -> int:
+        """Where the next upload begins."""
+        return max(self.remote.end_offset, self.start_offset)
+
+    @property
+    def uses_object_store(self) -> bool:
+        """Whether only the leader applies retention, and commits the start offset to the metadata log."""
+        return self.log.config.is_backed_up or bool(self.remote.chains)
+
+    @property
+    def stays_local(self) -> bool:
+        """Whether the log must have all records."""
+        return stays_local(self.topic, self.log.config.cleanup_policy)
 
     @property
     def high_watermark(self) -> int:
@@ -218,6 +244,20 @@ class Partition:
             self._failed(error)
             raise
 
+    def append_restored(self, batches: Buffer, now_wall_ms: int) -> None:
+        """Append downloaded batches as the leader. They keep their offsets, and their leader epochs because committed
+        offsets name these. Raises the errors of `append_as_leader`.
+        """
+        state = self.require_writable(acks_all=True)
+        try:
+            self.log.append_as_follower(batches, AppendTimes(now_wall_ms, now_wall_ms))
+        except LogOfflineError as error:
+            self._failed(error)
+            raise
+        finally:
+            self.log.assign_leader_epoch(state.leader_epoch)
+        self.on_append.run()
+
     def _failed(self, error: LogOfflineError) -> None:
         """Handle a failed append: the log stays usable if only disk space or a file descriptor was missing."""
         if self.log.offline is not None:
@@ -266,9 +306,9 @@ class Partition:
                 f"node {self._node_id} follows {self.name} and holds it up to {self.log.log_end_offset}: "
                 f"ask the leader for offset {offset}"
             )
-        if not self.log.log_start_offset <= offset <= self.log.log_end_offset:
+        if not self.start_offset <= offset <= self.log.log_end_offset:
             raise OffsetOutOfRangeError(
-                f"offset {offset} of {self.name} is outside {self.log.log_start_offset} (earliest) to "
+                f"offset {offset} of {self.name} is outside {self.start_offset} (earliest) to "
                 f"{self.high_watermark} (latest)"
             )
         end_offset = self.last_stable_offset if only_stable else self.high_watermark

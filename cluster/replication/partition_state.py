@@ -112,6 +112,8 @@ class LeaderState(msgspec.Struct):
     """The leader's durable end. It never decreases, but may begin below the inherited high watermark."""
     min_insync_replicas: int
     followers: dict[int, FollowerProgress] = msgspec.field(default_factory=dict)
+    is_held: bool = False
+    """The high watermark stands still for the moment in which a restore point notes the ends of the logs."""
 
     @classmethod
     def elected(
@@ -320,6 +322,8 @@ class LeaderState(msgspec.Struct):
         It does not move while fewer than `min.insync.replicas` are in sync (KIP-966): records that only one node
         holds would be lost with it.
         """
+        if self.is_held:
+            return False
         if not self.has_enough_replicas:
             return False
         lowest = self.own_end_offset

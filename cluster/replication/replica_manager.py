@@ -25,10 +25,12 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from ottla.cluster.replication.truncation_guard import TruncationGuard
+from ottla.cluster.replication.uploaded_end import skip_uploaded_offsets
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
 from ottla.node_log import get_logger
 from ottla.storage.disk import shortage
+from ottla.storage.errors import LogOfflineError
 from ottla.storage.group_commit import GroupCommit
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import DELETED_SUFFIX, LogDirectory, LogIdentity
@@ -183,6 +185,11 @@ class ReplicaManager:
             return
         if isinstance(partition.role, LeaderState):
             self._isr_changes.note(partition.role.isr, registration.isr)
+        try:
+            skip_uploaded_offsets(partition, registration, self._clock.wall_ms())
+        except LogOfflineError as error:
+            partition.went_offline(error)
+            return
         state = LeaderState.elected(
             node_id=self.node_id,
             leader_epoch=registration.leader_epoch,

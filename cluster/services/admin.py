@@ -1,7 +1,7 @@
 """Answers queries about the cluster from this node's metadata image, and sends changes to the active controller."""
 
 import asyncio
-from collections.abc import Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 
 from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotCaughtUpError
@@ -12,7 +12,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
-from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE
+from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE, STORE_CHANGE
 from ottla.cluster.security.authorization.standard_authorizer import is_broker
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -21,6 +21,7 @@ from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
+from ottla.kraft.metadata.config_definitions import BROKER_KEYS
 from ottla.kraft.metadata.configs import accepted_without_effect
 from ottla.kraft.metadata.effective_config import (
     ConfigLayers,
@@ -29,13 +30,20 @@ from ottla.kraft.metadata.effective_config import (
     config_layers,
     describe_broker,
     describe_topic,
+    store_url,
     topic_resource,
     topic_value,
 )
-from ottla.kraft.metadata.errors import BrokerNotRegisteredError, InvalidRequestError, UnknownTopicError
+from ottla.kraft.metadata.errors import (
+    BrokerNotRegisteredError,
+    InvalidConfigError,
+    InvalidRequestError,
+    UnknownTopicError,
+)
 from ottla.kraft.metadata.group_config import describe_group
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import ConfigResource, ResourceType
+from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
+from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
@@ -88,6 +96,8 @@ class AdminService:
         self._quotas = quotas
         self.on_change: Callbacks[Caller, ControllerRequest, Reply | None] = Callbacks()
         """Runs for each request that the controller has answered, or with None if its outcome is unknown."""
+        self.check_store: Callable[[str], Awaitable[None]] | None = None
+        """Raises OttlaError unless the nodes can use the object store with this URL."""
 
     @property
     def image(self) -> MetadataImage:
@@ -154,6 +164,8 @@ class AdminService:
             await self.confirm_acls(_max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.none:
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
+        if isinstance(request, AlterConfigs) and any(URL_KEY in change.set for change in request.changes):
+            await self._check_new_store(caller, request)
         for part in split_request(request):
             done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
@@ -161,6 +173,17 @@ class AdminService:
         reply = merge_replies(request, done)
         await yield_budget.pause()
         return reply
+
+    async def _check_new_store(self, caller: Caller, request: AlterConfigs) -> None:
+        texts = {change.set.get(URL_KEY, "") for change in request.changes if change.resource == CLUSTER}
+        for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
+            # The store gets all records and credentials, so the right to change settings is not enough.
+            self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
+            if self.check_store is not None and self.image.metadata_level >= OBJECT_STORAGE_LEVEL:
+                try:
+                    await self.check_store(url)
+                except OttlaError as error:
+                    raise InvalidConfigError(f"{URL_KEY}={url} cannot be used: {error}") from error
 
     def _authorize_internal_topics(self, caller: Caller, request: ControllerRequest) -> None:
         """Require a right on the cluster, because a right on all topics must not cover the audit log or the offsets."""

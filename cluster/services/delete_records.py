@@ -1,11 +1,13 @@
 """DeleteRecords: removes everything below an offset on all replicas (KIP-107)."""
 
+from collections.abc import Callable
 from typing import NamedTuple
 
 from ottla.callbacks import Callbacks
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import PolicyViolationError
@@ -22,13 +24,14 @@ class RecordDeletion(NamedTuple):
 class DeleteRecordsService:
     """Deletes the oldest records of partitions that this broker leads."""
 
-    def __init__(self, partitions: ServedPartitions) -> None:
+    def __init__(self, partitions: ServedPartitions, remote: Callable[[], RemoteTier] | None = None) -> None:
+        self._remote = remote
         self._find = partitions.find
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     async def delete(self, caller: Caller, topic: str, index: int, before_offset: int) -> RecordDeletion:
         """Delete the records before an offset; -1 means the high watermark. On return the deletion is durable on the
-        leader, which then sends the new log start offset to the followers.
+        leader, which then sends the new log start offset to the followers. With an object store, it is in the metadata.
         """
         try:
             check_not_internal(topic)
@@ -44,14 +47,18 @@ class DeleteRecordsService:
                 raise OffsetOutOfRangeError(
                     f"records of {partition.name} can be deleted up to the high watermark {committed}, not {wanted}"
                 )
-            if partition.log.advance_log_start(wanted):
+            if wanted > partition.start_offset:
                 detail = f"partition {index}, before offset {wanted}"
                 self.on_audit_event.run(
                     AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"topic:{topic}", detail=detail)
                 )
-                await partition.log.checkpoint()
+                if self._remote is not None and partition.uses_object_store:
+                    await self._remote().delete_before(partition, wanted)
+                else:
+                    partition.log.advance_log_start(wanted)
+                    await partition.log.checkpoint()
                 self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
                 partition.high_watermark_moved()
         except OttlaError as error:
             return RecordDeletion(error)
-        return RecordDeletion(None, partition.log.log_start_offset)
+        return RecordDeletion(None, partition.start_offset)

@@ -12,8 +12,10 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.remote_tier import DownloadPendingError, RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
+from ottla.object_store.store import ObjectStoreError
 from ottla.records.stream import end_offset
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
@@ -24,6 +26,8 @@ A_ROUND = 20
 """Number of partitions that are read before the event loop gets control."""
 DISK_BYTES_MAX, DISK_READS_MAX = 4 << 20, 8
 """One fetch reads at most this much that is not cached. This bounds its duration, and its memory while it waits."""
+DOWNLOAD_WAIT_S = 0.5
+"""A fetch of remote records waits this much longer for the first ones (Kafka's `remote.fetch.max.wait.ms`)."""
 FILTERED_BATCHES_MAX = 500
 """A read from which aborted batches are removed ends after this many batches, which take a millisecond."""
 
@@ -87,9 +91,10 @@ class Fetched(NamedTuple):
         """Whether the reader must get this result now instead of waiting.
 
         An unknown leader epoch is not urgent: this node usually learns it within milliseconds, whereas a client that
-        gets the error pauses (librdkafka for half a second).
+        gets the error pauses (librdkafka for half a second). Nor is a failed download, which a client would repeat
+        without a pause.
         """
-        if isinstance(self.error, UnknownLeaderEpochError):
+        if isinstance(self.error, UnknownLeaderEpochError | ObjectStoreError):
             return False
         return self.error is not None or self.read_from >= 0
 
@@ -97,7 +102,13 @@ class Fetched(NamedTuple):
 class FetchService:
     """Reads committed records for consumers and waits for new ones."""
 
-    def __init__(self, partitions: ServedPartitions, traffic: TrafficCounters | None = None) -> None:
+    def __init__(
+        self,
+        partitions: ServedPartitions,
+        traffic: TrafficCounters | None = None,
+        remote: Callable[[], RemoteTier] | None = None,
+    ) -> None:
+        self._remote = remote
         self._find = partitions.find
         self._traffic = traffic or TrafficCounters()
 
@@ -127,17 +138,24 @@ class FetchService:
                 elsewhere = _preferred_replica(partition, request, reader.near)
                 if elsewhere is not None:
                     return elsewhere
-            batches, next_offset = partition.read_to_high_watermark(
-                request.offset,
-                min(max_bytes, request.max_bytes),
-                min_one_batch=min_one_batch,
-                only_stable=reader.isolation is not Isolation.READ_UNCOMMITTED,
-                reads=reads,
-            )
-            aborted = partition.log.aborted_transactions(request.offset, next_offset, reads)
+            offset, max_bytes = request.offset, min(max_bytes, request.max_bytes)
+            if self._remote is not None and partition.log.log_start_offset > offset >= partition.start_offset:
+                read, aborted = self._remote().read(partition, offset, max_bytes, min_one_batch=min_one_batch)
+            else:
+                read = partition.read_to_high_watermark(
+                    offset,
+                    max_bytes,
+                    min_one_batch=min_one_batch,
+                    only_stable=reader.isolation is not Isolation.READ_UNCOMMITTED,
+                    reads=reads,
+                )
+                aborted = partition.log.aborted_transactions(offset, read.next_offset, reads)
+            batches, next_offset = read
             if aborted and reader.isolation is Isolation.READ_COMMITTED:
                 batches, aborted = AbortedBatches(aborted).removed_from(batches, FILTERED_BATCHES_MAX), []
                 next_offset = end_offset(batches)
+        except DownloadPendingError as error:
+            return _without_records(partition, request)._replace(error=error)
         except OttlaError as error:
             return Fetched(request.topic, request.partition, error)
         return Fetched(
@@ -145,7 +163,7 @@ class FetchService:
             request.partition,
             None,
             partition.high_watermark,
-            partition.log.log_start_offset,
+            partition.start_offset,
             batches,
             next_offset,
             last_stable_offset=partition.last_stable_offset,
@@ -172,10 +190,21 @@ class FetchService:
         await under_way.read_all(range(len(requests)))
         if max_wait_s > 0 and not under_way.is_over(min_bytes):
             await self._wait(under_way, requests, max_wait_s, min_bytes)
+        if any(isinstance(result.error, DownloadPendingError) for result in under_way.results):
+            await self._wait_for_downloads(under_way, requests)
         if counted:
             for request, result in zip(requests, under_way.results, strict=True):
                 self.answered(request, result, len(result.batches))
         return under_way.results
+
+    async def _wait_for_downloads(self, under_way: "_PartialFetch", requests: Sequence[FetchPosition]) -> None:
+        """Report pending downloads as errors only if there is nothing else: clients pause after an error."""
+        await self._wait(under_way, requests, DOWNLOAD_WAIT_S, 1)
+        if any(len(result.batches) for result in under_way.results):
+            under_way.results = [
+                result._replace(error=None) if isinstance(result.error, DownloadPendingError) else result
+                for result in under_way.results
+            ]
 
     async def _wait(
         self, under_way: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
@@ -224,6 +253,9 @@ class FetchService:
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
+            if isinstance(under_way.results[index].error, DownloadPendingError):
+                # The download may have ended since the read.
+                wake()
         if len(requests) > A_ROUND:
             # The event loop ran other work during the first read, before the callbacks were registered.
             for index in range(len(requests)):
@@ -358,16 +390,17 @@ def _preferred_replica(partition: Partition, request: FetchPosition, near: Calla
     state = partition.role
     if not isinstance(state, LeaderState):
         return None
-    start = partition.log.log_start_offset
-    node = nearest_replica(state, request.offset, start, near)
-    if node is None:
-        return None
+    node = nearest_replica(state, request.offset, partition.log.log_start_offset, near)
+    return None if node is None else _without_records(partition, request)._replace(read_from=node)
+
+
+def _without_records(partition: Partition, request: FetchPosition) -> Fetched:
     return Fetched(
         request.topic,
         request.partition,
         None,
-        state.high_watermark,
-        start,
-        read_from=node,
+        partition.high_watermark,
+        partition.start_offset,
+        next_offset=request.offset,
         last_stable_offset=partition.last_stable_offset,
     )

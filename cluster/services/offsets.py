@@ -1,21 +1,27 @@
 """ListOffsets: finds offsets by name or by time. All listeners call it."""
 
+from collections.abc import Callable
 from enum import Enum
 from typing import NamedTuple
 
 from ottla.cluster.errors import OffsetNotAvailableError
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import Isolation
+from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.storage.log_lookup import TimestampedOffset
 
 
 class OffsetQuery(Enum):
     """Which offset a client asks for."""
 
     EARLIEST = "earliest"
+    EARLIEST_LOCAL = "earliest-local"
     LATEST = "latest"
+    LATEST_TIERED = "latest-tiered"
     MAX_TIMESTAMP = "max-timestamp"
     TIMESTAMP = "timestamp"
 
@@ -32,7 +38,8 @@ class OffsetFound(NamedTuple):
 class OffsetService:
     """Finds offsets by name or by time in partitions that this broker leads."""
 
-    def __init__(self, partitions: ServedPartitions) -> None:
+    def __init__(self, partitions: ServedPartitions, remote: Callable[[], RemoteTier] | None = None) -> None:
+        self._remote = remote
         self._find = partitions.find
 
     async def find(
@@ -53,9 +60,14 @@ class OffsetService:
             partition = self._find(caller, "ListOffsets", topic, index)
             state = partition.leader()
             epoch = state.leader_epoch
-            log, committed = partition.log, partition.high_watermark
+            committed = partition.high_watermark
             if spec is OffsetQuery.EARLIEST:
-                return OffsetFound(None, log.log_start_offset, -1, epoch)
+                return OffsetFound(None, partition.start_offset, -1, epoch)
+            if spec is OffsetQuery.EARLIEST_LOCAL:
+                return OffsetFound(None, max(partition.start_offset, partition.log.log_start_offset), -1, epoch)
+            if spec is OffsetQuery.LATEST_TIERED:
+                remote = partition.remote
+                return OffsetFound(None, remote.end_offset - 1 if remote.chains else -1, -1, remote.last_epoch)
             if spec is not OffsetQuery.TIMESTAMP and committed < state.epoch_start_offset:
                 raise OffsetNotAvailableError(
                     f"node {state.node_id} has just begun to lead {partition.name} and does not know yet how much "
@@ -65,12 +77,24 @@ class OffsetService:
                 committed = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
                 return OffsetFound(None, committed, -1, epoch)
-            if spec is OffsetQuery.MAX_TIMESTAMP:
-                found = await log.max_timestamp(end_offset=committed)
-            else:
-                found = await log.offset_for_timestamp(timestamp_ms, end_offset=committed)
+            found = await self._search(partition, timestamp_ms if spec is OffsetQuery.TIMESTAMP else None, committed)
             # A new leader may have other records at these offsets by now.
             self._find(caller, "ListOffsets", topic, index).leader_in(epoch)
         except OttlaError as error:
             return OffsetFound(error)
         return OffsetFound(None, *found) if found is not None else OffsetFound(None, leader_epoch=epoch)
+
+    async def _search(
+        self, partition: Partition, timestamp_ms: int | None, end_offset: int
+    ) -> TimestampedOffset | None:
+        """Search both tiers for a time, or for the largest. The log comes first, because records may leave it."""
+        if timestamp_ms is None:
+            local = await partition.log.max_timestamp(end_offset=end_offset)
+        else:
+            local = await partition.log.offset_for_timestamp(timestamp_ms, end_offset=end_offset)
+        if self._remote is not None and partition.start_offset < partition.log.log_start_offset:
+            remote = await self._remote().offset_for_timestamp(partition, timestamp_ms)
+            if remote and (timestamp_ms is not None or local is None or remote.timestamp_ms >= local.timestamp_ms):
+                return remote
+        # The log keeps deleted records while a restore point needs them.
+        return local and local._replace(offset=max(local.offset, partition.remote.start_offset))

@@ -262,7 +262,7 @@ class ProduceService:
         produced.base_offset = appended.base_offset
         produced.duplicate = appended.duplicate
         produced.append_time_ms = appended.append_time_ms
-        produced.log_start_offset = partition.log.log_start_offset
+        produced.log_start_offset = partition.start_offset
         return produced
 
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:

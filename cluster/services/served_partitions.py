@@ -85,4 +85,6 @@ class ServedPartitions:
                 registration.leader if registration.leader != self._node_id else -1,
                 registration.leader_epoch,
             )
+        if partition.remote.is_downloading:
+            raise NotLeaderOrFollowerError(f"{partition.name} is being restored from a backup: try again")
         return partition

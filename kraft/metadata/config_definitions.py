@@ -10,8 +10,9 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
-from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS, KafkaTopicConfig
-from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS, TransactionConfig
+from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteBrokerConfig, RemoteTopicConfig
+from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
 DAY_MS = 24 * 60 * 60 * 1000
@@ -39,7 +40,7 @@ Milliseconds = Annotated[int, Meta(ge=0, le=INT64_MAX)]
 _FLUSH_LIMIT = "With any value but the default, every record is fsynced, even with `flush.policy=os`."
 
 
-class TopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dotted):
+class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of a topic. Durations are in milliseconds, sizes in bytes."""
 
     cleanup_policy: Annotated[
@@ -198,7 +199,7 @@ class TopicConfig(KafkaTopicConfig, frozen=True, kw_only=True, rename=dotted):
         return "compact" in self.cleanup_policy
 
 
-class BrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=dotted):
+class BrokerConfig(RemoteBrokerConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
 
     auto_create_topics_enable: Annotated[
@@ -397,6 +398,8 @@ TOPIC_SYNONYMS = types.MappingProxyType(
         "flush.ms": "log.flush.interval.ms",
         "flush.policy": "log.flush.policy",
         "index.interval.bytes": "log.index.interval.bytes",
+        "local.retention.bytes": "log.local.retention.bytes",
+        "local.retention.ms": "log.local.retention.ms",
         "max.compaction.lag.ms": "log.cleaner.max.compaction.lag.ms",
         "max.message.bytes": "message.max.bytes",
         "message.timestamp.after.max.ms": "log.message.timestamp.after.max.ms",
@@ -446,6 +449,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "leader.imbalance.check.interval.seconds",
         "num.partitions",
         *TRANSACTION_KEYS,
+        *BACKUP_KEYS,
     ]
 )
 
@@ -474,4 +478,4 @@ BROKER_KEYS = types.MappingProxyType(_broker_keys())
 THROTTLED_REPLICAS_KEYS = frozenset(
     ["follower.replication.throttled.replicas", "leader.replication.throttled.replicas"]
 )
-assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS
+assert TOPIC_SYNONYMS.keys() == TOPIC_KEYS.keys() - THROTTLED_REPLICAS_KEYS - KAFKA_TOPIC_KEYS - {TIERED_KEY}

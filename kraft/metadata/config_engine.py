@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ottla.kraft.metadata.errors import InvalidConfigError
+from ottla.object_store.urls import normalized_url
 from ottla.setting_names import intended_key
 
 INT64_MIN = -(2**63)
@@ -43,6 +44,11 @@ class Definition(Struct, frozen=True):
     def parse(self, text: str) -> Any:
         """Parse a value. Raises InvalidConfigError naming the key, the value and what is allowed."""
         text = text.strip()
+        if text and self.key == "remote.storage.url":
+            try:
+                return normalized_url(text)
+            except ValueError as error:
+                raise InvalidConfigError(f"{self.key} is invalid: {error}") from None
         if " " in text and (self._choices or self.list_of):
             # Lists may be written with or without spaces.
             text = ",".join(part.strip() for part in text.split(","))

@@ -18,6 +18,7 @@ from ottla.kraft.metadata import (
     elections,
     isr_changes,
     reassignments,
+    remote_changes,
     scram_changes,
     topics,
     unclean_recovery,
@@ -48,6 +49,8 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.AlterPartitionReassignments: reassignments.alter_reassignments,
     q.AllocateProducerIds: cluster_state.allocate_producer_ids,
     q.UpdateMetadataLevel: cluster_state.update_metadata_level,
+    q.AlterRemoteLogs: remote_changes.alter_remote_logs,
+    q.CommitRestorePoint: remote_changes.commit_restore_point,
     q.ReadIndex: cluster_state.read_index,
     q.Bootstrap: cluster_state.bootstrap,
 }
@@ -100,4 +103,8 @@ class Controller:
             return topics.create_topics(draft, request, voters)
         if isinstance(request, q.AlterUserScramCredentials):
             return scram_changes.alter_credentials(draft, request, self._secrets)
+        if isinstance(request, q.RestoreMetadata):
+            from ottla.kraft.metadata.restore import restore_metadata
+
+            return restore_metadata(draft, request, voters)
         return _HANDLERS[type(request)](draft, request)

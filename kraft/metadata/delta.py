@@ -14,6 +14,7 @@ from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import Acl, AclEntry, ResourcePattern
 from ottla.kraft.metadata.image import TERMS_KEPT, BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage
 from ottla.kraft.metadata.records import ConfigResource, QuotaEntity, Record
+from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism, SecretBytes
 
 T = TypeVar("T")
@@ -66,6 +67,9 @@ class MetadataDelta:
         self.changed_quotas: dict[QuotaEntity, dict[str, float]] = {}
         self.changed_acls: dict[ResourcePattern, dict[AclEntry, None]] = {}
         self.changed_users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
+        self._remote_logs: dict[UUID, dict[int, RemoteLog]] = {}
+        self._last_restore_point = base.last_restore_point
+        self._restore = base.restore
         self.decoy_key = base.decoy_key
         self.last_producer_ids = base.last_producer_ids
         self.unclean_elections = base.unclean_elections
@@ -159,6 +163,11 @@ class MetadataDelta:
         changed = self.changed_quotas.get(entity)
         return self.base.quotas.get(entity, {}) if changed is None else changed
 
+    def remote_log(self, topic_id: UUID, number: int) -> RemoteLog:
+        """Return what object stores have of a partition, as of the records so far."""
+        changed = self._remote_logs.get(topic_id)
+        return self.base.remote_log(topic_id, number) if changed is None else changed.get(number, NO_REMOTE_LOG)
+
     def has_acl(self, acl: Acl) -> bool:
         """Return whether an ACL exists as of the records so far."""
         changed = self.changed_acls.get(acl.pattern)
@@ -180,6 +189,9 @@ class MetadataDelta:
             decoy_key=self.decoy_key,
             last_producer_ids=self.last_producer_ids,
             unclean_elections=self.unclean_elections,
+            remote_logs=_with_changes(self.base.remote_logs, self._remote_logs),
+            last_restore_point=self._last_restore_point,
+            restore=self._restore,
             term_starts=self.term_starts,
             offset=offset,
             term=term,
@@ -250,6 +262,7 @@ class MetadataDelta:
         if topic_id in self.base.topics_by_id:
             self.deleted_topics[topic_id] = self.base.topics_by_id[topic_id]
         self._names[name] = None
+        self._remote_logs[topic_id] = {}
         resource = ConfigResource(r.ResourceType.TOPIC, name)
         if self.config(resource):
             self.changed_configs[resource] = {}
@@ -331,6 +344,16 @@ class MetadataDelta:
         assert not self.decoy_key, record
         self.decoy_key = SecretBytes(record.key)
 
+    def _remote_log(self, record: r.RemoteLogRecord) -> None:
+        assert self.partition(record.topic_id, record.partition) is not None, record
+        _own_copy(self.base.remote_logs, self._remote_logs, record.topic_id)[record.partition] = record.log
+
+    def _restore_point(self, record: r.LastRestorePoint) -> None:
+        self._last_restore_point = record
+
+    def _restore_state(self, record: r.RestoreState) -> None:
+        self._restore = record
+
     _REPLAY: ClassVar[Mapping[type, Callable[["MetadataDelta", Any], None]]] = {
         r.FeatureLevel: _feature_level,
         r.ClusterId: _cluster_id,
@@ -350,6 +373,9 @@ class MetadataDelta:
         r.UserScramCredential: _credential,
         r.RemoveUserScramCredential: _remove_credential,
         r.DecoyKey: _decoy_key,
+        r.RemoteLogRecord: _remote_log,
+        r.LastRestorePoint: _restore_point,
+        r.RestoreState: _restore_state,
     }
 
 

@@ -24,7 +24,9 @@ from ottla.kraft.metadata.config_engine import INT64_MAX, Definition, as_text, l
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, refusal_reason
-from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType
+from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
+from ottla.kraft.metadata.remote_config import TIERED_KEY, URL_KEY
+from ottla.kraft.metadata.remote_log import stays_local
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
@@ -192,8 +194,10 @@ def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
         definition = _topic_definition(key)
         if value is not None and resource.name in REQUIRED_SETTINGS:
             check_sufficient(resource.name, key, as_text(definition.parse(value)))
-        if key == "remote.storage.enable" and value is not None and definition.parse(value):
-            raise InvalidConfigError(f"{key}={value!r} is not supported: Ottla has no tiered storage; remove the key")
+        if key == TIERED_KEY and value is not None and definition.parse(value) and stays_local(resource.name, ""):
+            raise InvalidConfigError(
+                f"{key}={value!r}: internal topics, retry logs and dead letters are backed up, but stay on the disks"
+            )
     else:
         if reason := refusal_reason(key):
             raise InvalidConfigError(f"{key} is not supported: {reason}")
@@ -227,6 +231,26 @@ def check_together(found: ConfigLayers) -> None:
             f"min.compaction.lag.ms={least} exceeds max.compaction.lag.ms={most}: records would have to be compacted "
             "before that is allowed"
         )
+    if topic_value(found, TIERED_KEY):
+        _check_tiered(found)
+
+
+def _check_tiered(layers: ConfigLayers) -> None:
+    if not broker_value(layers, URL_KEY):
+        raise InvalidConfigError(
+            f"{TIERED_KEY}=true needs an object store: set {URL_KEY} for the cluster first (docs/tiered-storage.md)"
+        )
+    if "compact" in topic_value(layers, "cleanup.policy"):
+        raise InvalidConfigError(f"{TIERED_KEY}=true: a compacted topic is backed up, but stays on the disks")
+    for key in ("retention.ms", "retention.bytes"):
+        local, total = topic_value(layers, f"local.{key}"), topic_value(layers, key)
+        if total >= 0 and (local > total or local == -1):
+            raise InvalidConfigError(f"local.{key}={local} exceeds {key}={total}, which covers both tiers: lower it")
+
+
+def store_url(image: MetadataImage) -> str:
+    """Return the URL of the cluster's object store, or "" if it has none."""
+    return image.cluster_config.get(URL_KEY, "") if image.metadata_level >= OBJECT_STORAGE_LEVEL else ""
 
 
 def ignored_static(image: MetadataImage, static: Mapping[str, str]) -> list[str]:

@@ -26,17 +26,21 @@ from ottla.kraft.metadata.records import (
     ConfigResource,
     DecoyKey,
     FeatureLevel,
+    LastRestorePoint,
     PartitionRecord,
     ProducerIds,
     QuotaEntity,
     Record,
     RegisterBroker,
+    RemoteLogRecord,
     ResourceType,
+    RestoreState,
     TermStart,
     Topic,
     UncleanElections,
     UserScramCredential,
 )
+from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredentials
 
 TERMS_KEPT = 1000
@@ -142,6 +146,9 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     decoy_key: bytes = b""
     last_producer_ids: ProducerIds | None = None
     unclean_elections: int = 0
+    remote_logs: Mapping[UUID, Mapping[int, RemoteLog]] = {}
+    last_restore_point: LastRestorePoint = LastRestorePoint()
+    restore: RestoreState = RestoreState()
     term_starts: tuple[TermStart, ...] = ()
     offset: int = -1
     term: int = 0
@@ -191,6 +198,10 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
             for number, partition in topic.partitions.items():
                 yield topic, number, partition
 
+    def remote_log(self, topic_id: UUID, partition: int) -> RemoteLog:
+        """Return what object stores have of a partition."""
+        return self.remote_logs.get(topic_id, {}).get(partition, NO_REMOTE_LOG)
+
     def config(self, resource: ConfigResource) -> Mapping[str, str]:
         """Return the values that are set on a resource itself, as text, without inherited ones."""
         return self.configs.get(resource, {})
@@ -233,6 +244,7 @@ def snapshot_records(image: MetadataImage) -> list[Record]:
         records.append(image.last_producer_ids)
     if image.unclean_elections:
         records.append(UncleanElections(count=image.unclean_elections))
+    records.extend(_object_storage_records(image))
     return records
 
 
@@ -299,6 +311,16 @@ def _security_records(image: MetadataImage) -> Iterator[Record]:
             yield UserScramCredential(user=user, mechanism=mechanism, credential=credential)
     if image.decoy_key:
         yield DecoyKey(key=bytes(image.decoy_key))
+
+
+def _object_storage_records(image: MetadataImage) -> Iterator[Record]:
+    for topic_id, logs in image.remote_logs.items():
+        for number, log in logs.items():
+            yield RemoteLogRecord(topic_id=topic_id, partition=number, log=log)
+    if image.last_restore_point.url:
+        yield image.last_restore_point
+    if image.restore.key:
+        yield image.restore
 
 
 def _config_record(resource: ConfigResource, key: str, value: str) -> Config:

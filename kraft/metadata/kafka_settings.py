@@ -58,7 +58,7 @@ IGNORED = MappingProxyType(
         "Details of features that Ottla does not have; clients that use such a feature get an error": """
             group.share.* share.coordinator.*
             group.streams.* remote.fetch.* remote.list.* remote.log.index.* remote.log.manager.* remote.log.metadata.*
-            remote.log.reader.* remote.log.storage.manager.* log.local.retention.bytes log.local.retention.ms
+            remote.log.reader.* remote.log.storage.manager.*
             follower.fetch.last.tiered.offset.enable delegation.token.expiry.* delegation.token.max.lifetime.ms
             sasl.kerberos.* unstable.*""",
         "How a Kafka broker logs in to other brokers; Ottla's nodes use certificates": """
@@ -131,7 +131,9 @@ REFUSED = (
     RefusedKeys("delete.topic.enable", "topics can always be deleted: deny the operation DELETE by an ACL", ("true",)),
     RefusedKeys("log.cleaner.enable", "compaction is always on: change the `cleanup.policy` of topics", ("true",)),
     RefusedKeys("controlled.shutdown.enable", "set `controlled.shutdown.timeout.ms` to 0 instead", ("true",)),
-    RefusedKeys("remote.log.storage.system.enable", "Ottla has no tiered storage", ("false",)),
+    RefusedKeys(
+        "remote.log.storage.system.enable", "set `remote.storage.url` instead (docs/tiered-storage.md)", ("false",)
+    ),
     RefusedKeys("transaction.partition.verification.enable", "partitions always verify transactions", ("true",)),
     RefusedKeys("transaction.two.phase.commit.enable", "two-phase commit (KIP-939) is not supported", ("false",)),
     RefusedKeys("metadata.log.dir cordoned.log.dirs", "a node keeps all its data in `log.dir`"),

@@ -8,7 +8,7 @@ from ottla.kraft.metadata.config_engine import INT64_MAX, definitions, dotted
 
 _LEVEL = Meta(description="No effect: a leader that recompresses a batch uses a fixed level.")
 _FILES = Meta(description="No effect: it tunes how Kafka handles its files.")
-_TIERED = Meta(description="No effect, as in Kafka without tiered storage.")
+_TIERED = Meta(description="No effect: every topic is uploaded, and remote records stay until their retention ends.")
 
 
 class KafkaTopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
@@ -18,12 +18,9 @@ class KafkaTopicConfig(Struct, frozen=True, kw_only=True, rename=dotted):
     compression_lz4_level: Annotated[int, Meta(ge=1, le=17), _LEVEL] = 9
     compression_zstd_level: Annotated[int, Meta(ge=-131_072, le=22), _LEVEL] = 3
     file_delete_delay_ms: Annotated[int, Meta(ge=0, le=INT64_MAX), _FILES] = 60_000
-    local_retention_bytes: Annotated[int, Meta(ge=-2, le=INT64_MAX), _TIERED] = -2
-    local_retention_ms: Annotated[int, Meta(ge=-2, le=INT64_MAX), _TIERED] = -2
     preallocate: Annotated[bool, _FILES] = False
     remote_log_copy_disable: Annotated[bool, _TIERED] = False
     remote_log_delete_on_disable: Annotated[bool, _TIERED] = False
-    remote_storage_enable: Annotated[bool, Meta(description="`true` is refused: Ottla has no tiered storage.")] = False
     segment_jitter_ms: Annotated[int, Meta(ge=0, le=INT64_MAX), _FILES] = 0
 
 

@@ -16,6 +16,7 @@ from msgspec import Struct
 
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
+from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 from ottla.secret import HIDDEN
 
@@ -26,6 +27,8 @@ TRANSACTIONS_LEVEL = 3
 """The first level with transactions."""
 HOSTS_LEVEL = 3
 """The first level at which a registration names the broker's host."""
+OBJECT_STORAGE_LEVEL = 3
+"""The first level with backups and tiered storage."""
 LATEST_METADATA_LEVEL = 3
 
 NO_LEADER = -1
@@ -271,6 +274,29 @@ class DecoyKey(_Record, frozen=True, tag="decoy_key"):
         return f"DecoyKey(key={HIDDEN})"
 
 
+class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
+    """The records of a partition in object stores have changed. Level 3."""
+
+    topic_id: UUID
+    partition: int
+    log: RemoteLog
+
+
+class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
+    """A restore point was written to `url`. sources: the stores of other objects that it needs. Level 3."""
+
+    url: str = ""
+    time_ms: int = 0
+    sources: tuple[str, ...] = ()
+
+
+class RestoreState(_Record, frozen=True, tag="restore"):
+    """The cluster is restored from the restore point with this key. is_complete: it has all topics. Level 3."""
+
+    key: str = ""
+    is_complete: bool = False
+
+
 Record = (
     FeatureLevel
     | ClusterId
@@ -290,6 +316,9 @@ Record = (
     | UserScramCredential
     | RemoveUserScramCredential
     | DecoyKey
+    | RemoteLogRecord
+    | LastRestorePoint
+    | RestoreState
 )
 
 _encoder = msgspec.msgpack.Encoder()

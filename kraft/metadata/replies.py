@@ -202,6 +202,13 @@ class LeadersRebalanced(_Reply, frozen=True, tag="rebalanced"):
     more: bool = False
 
 
+class Restored(_Reply, frozen=True, tag="restored"):
+    """Reply to RestoreMetadata. notes: how the result differs from the source. more: send the request again."""
+
+    notes: tuple[str, ...] = ()
+    more: bool = False
+
+
 Reply = (
     Refused
     | Done
@@ -219,4 +226,5 @@ Reply = (
     | MetadataLevelUpdated
     | LeadersRebalanced
     | StopChecked
+    | Restored
 )

@@ -9,7 +9,16 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.kraft.metadata.acls import Acl
-from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, NIL_ID, BrokerEndpoint, ConfigResource, QuotaEntity
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.records import (
+    LATEST_METADATA_LEVEL,
+    NIL_ID,
+    BrokerEndpoint,
+    ConfigResource,
+    LastRestorePoint,
+    QuotaEntity,
+)
+from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 
@@ -314,6 +323,43 @@ class Bootstrap(_Request, frozen=True, tag="bootstrap"):
     metadata_level: int = LATEST_METADATA_LEVEL
 
 
+class RemoteLogChange(Struct, frozen=True, array_like=True):
+    """A leader raises a partition's start offset. successor: replaces the rest, if it has the next version."""
+
+    topic_id: UUID
+    partition: int
+    leader_epoch: int
+    start_offset: int
+    successor: RemoteLog | None = None
+
+
+class AlterRemoteLogs(_Request, frozen=True, tag="alter_remote_logs"):
+    """Commits uploads and deletions. Reply: Done; the image shows which changes were outdated."""
+
+    changes: tuple[RemoteLogChange, ...]
+
+
+class CommitRestorePoint(_Request, frozen=True, tag="commit_restore_point"):
+    """Notes a restore point that is in the store. Reply: Done."""
+
+    restore_point: LastRestorePoint
+
+
+class RestoreMetadata(_Request, frozen=True, tag="restore"):
+    """Restores a cluster, or one `topic` as `new_name`. Reply: Restored.
+
+    key, saved: of the restore point. static: the broker settings of the node that has written it.
+    """
+
+    key: str
+    saved: MetadataImage
+    static: Mapping[str, str]
+    now_ms: int
+    topic: str = ""
+    new_name: str = ""
+    validate_only: bool = False
+
+
 ControllerRequest = (
     RegisterBrokerRequest
     | BrokerHeartbeat
@@ -333,6 +379,16 @@ ControllerRequest = (
     | UpdateMetadataLevel
     | ReadIndex
     | CheckSafeToStop
+    | AlterRemoteLogs
 )
-InternalRequest = FenceBroker | SettleBroker | RebalanceLeaders | MoveLeadersOff | RecoverPartitions | Bootstrap
+InternalRequest = (
+    FenceBroker
+    | SettleBroker
+    | RebalanceLeaders
+    | MoveLeadersOff
+    | RecoverPartitions
+    | Bootstrap
+    | CommitRestorePoint
+    | RestoreMetadata
+)
 Request = ControllerRequest | InternalRequest

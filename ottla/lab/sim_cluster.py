@@ -20,6 +20,7 @@ from ottla.lab.known_state import state_of
 from ottla.lab.loop import SimLoop
 from ottla.lab.network import SimNetwork, SimPeerNetwork
 from ottla.lab.nodes import ClusterState, FaultUnavailableError
+from ottla.lab.object_store import SimObjectStores
 from ottla.lab.pausable_loop import NODE
 from ottla.lab.process_disk import ProcessDisk
 from ottla.lab.sim_kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
@@ -102,7 +103,7 @@ class SimNode:
         host, port = address.split(":")
         advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if world.has_kafka else {})
         disk, clock = world.hardware(self, life)
-        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters())
+        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), world.stores.open_store)
         self.broker = await Broker.open(config, environment, advertised)
         world.on_opened.run(self.broker)
         self.life = Lifecycle(self.broker)
@@ -205,6 +206,7 @@ class SimCluster:
         self.size = nodes
         self.rng = self.stream("world")
         self.network = SimNetwork(self.stream("network"))
+        self.stores = SimObjectStores(self.stream("object stores"))
         self.sync_seconds = self.rng.choice(SYNC_SECONDS)
         drawn = int(self.rng.choice(LAG_MAX_MS))
         self.static = {"replica.lag.time.max.ms": str(lag_time_max_ms or drawn)}

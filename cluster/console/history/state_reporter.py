@@ -87,7 +87,7 @@ class StateReporter:
                         total.lag_ms = max(total.lag_ms, self._node.clock.now_ms() - progress.caught_up_ms)
         earlier = offset_in(before, partition.identity.partition)
         return ReplicaState(
-            log.size_bytes, log.log_start_offset, log.log_end_offset, partition.high_watermark, earlier, behind
+            log.size_bytes, partition.start_offset, log.log_end_offset, partition.high_watermark, earlier, behind
         )
 
     def _rates(self, topic: str) -> TrafficRates:

@@ -306,7 +306,7 @@ def _replica_log(found: Partition) -> pb.ReplicaLog:
         topic=found.topic,
         partition=found.identity.partition,
         size_bytes=found.log.size_bytes,
-        log_start_offset=found.log.log_start_offset,
+        log_start_offset=found.start_offset,
         log_end_offset=found.log.log_end_offset,
         offset_lag=offset_lag(found),
         leads=isinstance(found.role, LeaderState),

@@ -164,7 +164,7 @@ class IdlePolls:
                     self._handler.partition(poll.caller, asked.topic, asked.partition) is not partition
                     or partition.role is not role
                     or role.high_watermark != found.high_watermark
-                    or partition.log.log_start_offset != found.log_start_offset
+                    or partition.start_offset != found.log_start_offset
                 ):
                     return None
         except OttlaError:

@@ -11,6 +11,7 @@ from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetR
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import FetchClient, FetchPosition
+from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger
 from ottla.records.record import Record
@@ -86,7 +87,7 @@ class NodeLogReader:
             found = await read_without_blocking(
                 partial(self._node.fetch.read, THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
             )
-            if found.error is not None:
+            if found.error is not None and not isinstance(found.error, DownloadPendingError):
                 break
             if len(found.batches):
                 return found.batches, found.next_offset

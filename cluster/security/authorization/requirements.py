@@ -25,6 +25,8 @@ class Requirement(NamedTuple):
 
 INTERNAL_CHANGE = "ChangeInternalTopic"
 """The row for a request that creates, extends or deletes an internal topic."""
+STORE_CHANGE = "ChangeObjectStore"
+"""The row for a request that sets `remote.storage.url`."""
 FREE = Requirement({})
 _WRITE = Requirement({TOPIC: Operation.WRITE})
 _PRODUCE = Requirement(
@@ -86,6 +88,10 @@ REQUIRED: Mapping[str, Requirement] = {
     "DescribeTopicPartitions": _LIST_TOPICS,
     "CreateTopics": Requirement(
         {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The client needs only one of these two rights."
+    ),
+    STORE_CHANGE: _ALTER_CLUSTER._replace(
+        note="To set `remote.storage.url`, a client needs cluster ALTER in addition to ALTER_CONFIGS, because the "
+        "store gets all records and credentials."
     ),
     INTERNAL_CHANGE: _ALTER_CLUSTER._replace(
         note="To create, extend or delete an internal topic, such as `__audit_log`, a client needs cluster ALTER in "

@@ -106,7 +106,6 @@ def test_every_key_is_documented_and_accepts_its_own_default(definition: Definit
         ("min.cleanable.dirty.ratio", "nan", "must be a number from 0 to 1"),
         ("unclean.leader.election.enable", "yes", "must be true or false"),
         ("cleanup.policy", "keep", "must be one of delete or compact or compact,delete or"),
-        ("remote.storage.enable", "true", "no tiered storage"),
         ("flush.policy", "never", "must be one of sync, os"),
         ("max.message.bytes", "104857600", "must be a whole number from 62 to 16777216"),
     ],

@@ -42,6 +42,8 @@ MAX_RESPONSE_BYTES = 55 << 20
 MAX_PARTITIONS_PER_STEP = 1000
 """A response with more partitions is encoded in a thread, since that takes 5 ms."""
 EMPTY = memoryview(b"")
+STORAGE_ERROR_FROM = 6
+"""From this version on, clients know that KAFKA_STORAGE_ERROR is retriable (KIP-112)."""
 ANY_REPLICA_FROM = 11
 """From this version on, clients accept a preferred replica and may read from followers (KIP-392)."""
 
@@ -179,7 +181,9 @@ class KafkaFetch:
         if client.connection is not None and client.connection.session_expired:
             # The records may have been appended after the expiry. The client gets them after its next login.
             found = await map_in_pieces(found, lambda fetched: fetched._replace(batches=EMPTY))
-        fetched = await map_in_pieces(found, partial(_fetched, lists_aborted=bool(request.isolation_level)))
+        fetched = await map_in_pieces(
+            found, partial(_fetched, client.api_version, lists_aborted=bool(request.isolation_level))
+        )
         results |= zip((key for key, _ in known), fetched, strict=True)
         read = await collect_in_pieces(zip(asked, found, strict=True))
         return await collect_in_pieces((key, results[key]) for key, _ in partitions), read
@@ -205,8 +209,10 @@ def _forgotten(topics: Iterable[ForgottenTopic]) -> Iterable[PartitionKey]:
             yield PartitionKey(topic.topic, topic.topic_id, partition)
 
 
-def _fetched(found: Fetched, *, lists_aborted: bool) -> PartitionFetched:
+def _fetched(version: int, found: Fetched, *, lists_aborted: bool) -> PartitionFetched:
     if found.error is not None:
+        if found.error.code is ErrorCode.KAFKA_STORAGE_ERROR and version < STORAGE_ERROR_FROM:
+            return PartitionFetched(found.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1, EMPTY)
         return _failed(found.partition, found.error)
     return PartitionFetched(
         found.partition,

@@ -32,10 +32,14 @@ from ottla.wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopicResult,
 )
 
-# The timestamps with a special meaning (KIP-79, KIP-734, KIP-405, KIP-1005). There is no tiered storage: the local log
-# is the whole log.
-_SPECS = {-1: OffsetQuery.LATEST, -2: OffsetQuery.EARLIEST, -3: OffsetQuery.MAX_TIMESTAMP, -4: OffsetQuery.EARLIEST}
-NEVER_TIERED = -5
+# The timestamps with a special meaning (KIP-79, KIP-734, KIP-405, KIP-1005).
+_SPECS = {
+    -1: OffsetQuery.LATEST,
+    -2: OffsetQuery.EARLIEST,
+    -3: OffsetQuery.MAX_TIMESTAMP,
+    -4: OffsetQuery.EARLIEST_LOCAL,
+    -5: OffsetQuery.LATEST_TIERED,
+}
 # From this version on, clients know the error OFFSET_NOT_AVAILABLE (KIP-207).
 OFFSET_NOT_AVAILABLE_FROM = 5
 
@@ -68,9 +72,7 @@ class KafkaOffsets:
             self._partition(client.caller, "ListOffsets", topic, index).check_epoch(wanted.current_leader_epoch)
         except OttlaError as error:
             return ListOffsetsPartitionResponse(partition_index=index, error_code=error.code)
-        if wanted.timestamp == NEVER_TIERED:
-            return ListOffsetsPartitionResponse(partition_index=index)
-        if wanted.timestamp < NEVER_TIERED:
+        if wanted.timestamp < min(_SPECS):
             return ListOffsetsPartitionResponse(partition_index=index, error_code=ErrorCode.UNSUPPORTED_VERSION)
         spec = _SPECS.get(wanted.timestamp, OffsetQuery.TIMESTAMP)
         found = await self._offsets.find(client.caller, topic, index, spec, wanted.timestamp, isolation)
@@ -78,6 +80,9 @@ class KafkaOffsets:
             code = found.error.code
             if code is ErrorCode.LEADER_NOT_AVAILABLE and client.api_version >= OFFSET_NOT_AVAILABLE_FROM:
                 code = ErrorCode.OFFSET_NOT_AVAILABLE
+            elif code is ErrorCode.KAFKA_STORAGE_ERROR:
+                # Not all clients retry a lookup after that error.
+                code = ErrorCode.NOT_LEADER_OR_FOLLOWER if found.error.retriable else code
             return ListOffsetsPartitionResponse(partition_index=index, error_code=code)
         return ListOffsetsPartitionResponse(
             partition_index=index,

@@ -1,0 +1,1 @@
+"""Restore points: how the active controller writes, restores and deletes them."""

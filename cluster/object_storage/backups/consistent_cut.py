@@ -1,0 +1,145 @@
+"""Chooses the end of every partition for a restore point, so that a restore may repeat records but skips none.
+
+A log that says "this is done" is cut before the logs that have the results: a consumer commits its offset after it has
+written to a retry log, a retry is resolved after its delayed or other output, and a delayed record is deleted after its
+delivery. Two kinds of logs have no place in this order, so their high watermarks are held meanwhile:
+
+- `__transaction_state`. No transaction is decided, and the cut waits for the markers of the committed ones.
+- Dead letters. Records move there from retry logs, and a redrive moves them back.
+"""
+
+import asyncio
+from collections.abc import Iterable
+from enum import Enum, auto
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.leaders.cuts import HOLD_S
+from ottla.cluster.object_storage.messages import BackupError, CollectCut, CutStep, EndCut, StoragePeers
+from ottla.cluster.object_storage.stores import call_nodes
+from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.concurrency import cancelled_by_us
+from ottla.kraft.metadata.delta import MetadataDelta
+from ottla.kraft.metadata.effective_config import store_url
+from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
+from ottla.kraft.metadata.records import RemoveTopic
+from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ottla.retries.topic_names import DEAD_LETTERS, RETRY_LOG
+
+CALL_S = HOLD_S + 2
+
+
+class Kind(Enum):
+    """The kinds of topics."""
+
+    TRANSACTIONS = auto()
+    OFFSETS = auto()
+    RETRY_LOGS = auto()
+    DELAYS = auto()
+    DEAD_LETTERS = auto()
+    OTHER = auto()
+
+
+STEPS: tuple[tuple[Kind | None, tuple[Kind, ...]], ...] = (
+    (Kind.TRANSACTIONS, ()),
+    (Kind.DEAD_LETTERS, (Kind.OFFSETS,)),
+    (None, (Kind.RETRY_LOGS,)),
+    (None, (Kind.DELAYS,)),
+    (None, (Kind.DEAD_LETTERS, Kind.OTHER)),
+)
+"""What each step holds, and what it notes."""
+_INTERNAL = {TRANSACTIONS_TOPIC: Kind.TRANSACTIONS, OFFSETS_TOPIC: Kind.OFFSETS, DELAYS_TOPIC: Kind.DELAYS}
+_SUFFIXES = {RETRY_LOG: Kind.RETRY_LOGS, DEAD_LETTERS: Kind.DEAD_LETTERS}
+
+
+class ConsistentCut:
+    """One attempt of the active controller. It fails if a partition changes its leader before it is uploaded."""
+
+    def __init__(self, node: StorageDependencies, peers: StoragePeers) -> None:
+        self._node = node
+        self._peers = peers
+        self._cut_id = node.random_name()
+        self._brokers = [broker.node_id for broker in node.metadata.image.brokers.values() if not broker.fenced]
+        self._asked: dict[TopicIdPartition, PartitionRegistration] = {}
+        self._missing: set[TopicIdPartition] = set()
+
+    async def upload(self) -> MetadataImage:
+        """Return the metadata of the cut once the store has all its records. Raises OttlaError."""
+        await self._check_partitions()
+        try:
+            first = await self._take_step(*STEPS[0], is_first=True)
+            for held, noted in STEPS[1:]:
+                image = await self._take_step(held, noted)
+            # A new leader, or a new coordinator, would have ignored the steps.
+            now = await self._current_image()
+            await self._check_leaders(self._asked)
+            if now.topic(TRANSACTIONS_TOPIC) and not first.topic(TRANSACTIONS_TOPIC):
+                raise BackupError("the first transaction has just begun")
+            logs = await self._collect()
+        finally:
+            if not cancelled_by_us():
+                end = EndCut(self._cut_id)
+                await asyncio.gather(*(self._peers.call_or_none(node_id, end, CALL_S) for node_id in self._brokers))
+        if store_url(image) != self._node.url:
+            raise BackupError("the object store has just changed")
+        delta = MetadataDelta(replace(image, remote_logs={key: logs[key] for key in logs if key in image.topics_by_id}))
+        for topic_id, topic in image.topics_by_id.items():
+            if topic.name == TRANSACTIONS_TOPIC or self._node.metadata.image.topic(topic_id) is None:
+                delta.replay(RemoveTopic(topic_id=topic_id))
+        return delta.apply(image.offset, image.term)
+
+    async def _check_partitions(self) -> None:
+        """Fail before anything is held, if the attempt cannot succeed."""
+        image = self._node.metadata.image
+        if image.restore.key and not image.restore.is_complete:
+            raise BackupError("a restore was interrupted: run it again")
+        async for topic, number, registration in in_slices(image.partitions()):
+            if registration.leader not in self._brokers:
+                raise BackupError(f"{topic.name}-{number} has no leader: start one of its replicas")
+
+    async def _current_image(self) -> MetadataImage:
+        await self._node.driver.read()
+        return self._node.metadata.image
+
+    async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
+        """A partition that is created after its step is empty in the restore point."""
+        image = await self._current_image()
+        steps = {node_id: CutStep(self._cut_id, [], [], is_first) for node_id in self._brokers}
+        async for topic in in_slices(image.topics_by_id.values()):
+            kind = _INTERNAL.get(topic.name) or _SUFFIXES.get(topic.name.rpartition(".")[2], Kind.OTHER)
+            for number, registration in topic.partitions.items() if kind is held or kind in noted else ():
+                identity, step = TopicIdPartition(topic.topic_id, number), steps.get(registration.leader)
+                if step is None:
+                    raise BackupError(f"{topic.name}-{number} has just changed its leader")
+                self._asked.setdefault(identity, registration)
+                (step.hold if kind is held else step.note).append((identity, registration.leader_epoch))
+                if kind in noted:
+                    self._missing.add(identity)
+        needed = {node_id: step for node_id, step in steps.items() if is_first or step.hold or step.note}
+        await call_nodes(self._peers, needed, CALL_S)
+        return image
+
+    async def _check_leaders(self, identities: Iterable[TopicIdPartition]) -> None:
+        image = self._node.metadata.image
+        async for identity in in_slices(list(identities)):
+            if (topic := image.topic(identity.topic_id)) is None:
+                self._missing.discard(identity)
+            elif topic.partitions[identity.partition].leader_epoch != self._asked[identity].leader_epoch:
+                raise BackupError(f"{topic.name}-{identity.partition} has just changed its leader")
+
+    async def _collect(self) -> dict[UUID, dict[int, RemoteLog]]:
+        logs: dict[UUID, dict[int, RemoteLog]] = {}
+        # The first request also asks each node whether it has held its high watermarks until now.
+        nodes = self._brokers
+        while nodes:
+            for reply in await call_nodes(self._peers, dict.fromkeys(nodes, CollectCut(self._cut_id)), CALL_S):
+                for identity, log in reply.logs:
+                    self._missing.discard(identity)
+                    logs.setdefault(identity.topic_id, {})[identity.partition] = log
+            await self._check_leaders(self._missing)
+            nodes = sorted({self._asked[identity].leader for identity in self._missing})
+        return logs

@@ -1,0 +1,1 @@
+"""The objects that hold the records of a partition."""

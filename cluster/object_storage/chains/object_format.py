@@ -1,0 +1,116 @@
+"""The format of an object with records: a manifest, and then chunks. Pure.
+
+A chunk is record batches, followed by the aborted transactions that overlap them. The manifest lists the object's
+chunks, and before them everything else in the chain. It stays small because FAN_OUT entries of one level become one
+entry of the next, which refers to an older manifest. The name has the manifest's digest, and the manifest has the
+checksums of the chunks.
+"""
+
+from collections.abc import Sequence
+from hashlib import blake2b
+from typing import NamedTuple
+
+import msgspec
+from crc32c import crc32c
+from msgspec.structs import replace
+
+from ottla import formats
+from ottla.cluster.object_storage.keys import ObjectName
+from ottla.kraft.metadata.remote_log import ManifestEntry
+from ottla.object_store.store import DamagedObjectError
+from ottla.records.batch import iter_headers
+from ottla.records.buffer import Buffer
+from ottla.records.transactions import AbortedTransaction
+
+FAN_OUT = 16
+TOP_LEVEL = 100
+_VERSION = b"\x01"
+
+
+class Chunk(NamedTuple):
+    """The batches of the offsets [base_offset, end_offset); the first one may begin earlier. Use `of`."""
+
+    base_offset: int
+    end_offset: int
+    append_ms: int
+    max_timestamp: int
+    batches: memoryview
+    aborted: list[AbortedTransaction]
+    crc: int
+
+    @classmethod
+    def of(cls, offsets: range, append_ms: int, batches: memoryview, aborted: list[AbortedTransaction]) -> "Chunk":
+        """Describe one read of a log."""
+        max_timestamp = max(header.max_timestamp for _, header in iter_headers(batches))
+        crc = crc32c(msgspec.msgpack.encode(aborted), crc32c(batches))
+        return cls(offsets.start, offsets.stop, append_ms, max_timestamp, batches, aborted, crc)
+
+
+def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL) -> ManifestEntry:
+    """Return one entry for the last entries of an object's manifest."""
+    first, last = entries[0], entries[-1]
+    times = max(entry.max_timestamp for entry in entries), max(entry.append_ms for entry in entries)
+    return ManifestEntry(name, first.base_offset, last.end_offset, first.start_byte, last.end_byte, *times, level)
+
+
+def encode_object(
+    previous: Sequence[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
+) -> tuple[list[ManifestEntry], list[Buffer]]:
+    """Return the manifest and the parts of a chain's next object. previous: from the last manifest."""
+    entries, level = list(previous), 0
+    while (count := sum(entry.level == level for entry in entries)) >= FAN_OUT:
+        level += 1
+        entries[-count:] = [summary(previous[-1].name, entries[-count:], level)]
+    parts: list[Buffer] = []
+    position, byte = 0, previous[-1].end_byte if previous else 0
+    for base, end, append_ms, max_timestamp, batches, aborted, crc in chunks:
+        assert not entries or entries[-1].end_offset == base, "an upload begins where the chain ends (KAFKA-16511)"
+        parts += batches, msgspec.msgpack.encode(aborted)
+        size = len(batches) + len(parts[-1])
+        entries.append(
+            ManifestEntry("", base, end, byte, byte + len(batches), max_timestamp, append_ms, 0, position, size, crc)
+        )
+        position, byte = position + size, byte + len(batches)
+    manifest = _VERSION + msgspec.msgpack.encode(entries)
+    name = ObjectName(chunks[0].base_offset, chunks[-1].end_offset, leader_epoch, len(manifest), digest(manifest))
+    return _named(entries, name), [manifest, *parts]
+
+
+def decode_manifest(data: memoryview, name: ObjectName, where: str) -> list[ManifestEntry]:
+    """Decode the start of an object. Raises DamagedObjectError, UnknownFormatError."""
+    if not data or digest(data) != name.digest:
+        raise damaged(where, "its manifest")
+    formats.MANIFEST.check(data[0], where)
+    try:
+        return _named(msgspec.msgpack.decode(data[1:], type=list[ManifestEntry]), name)
+    except msgspec.MsgspecError as error:
+        raise damaged(where, "its manifest") from error
+
+
+def decode_chunk(data: memoryview, entry: ManifestEntry, where: str) -> Chunk:
+    """Decode a chunk. Raises DamagedObjectError."""
+    part, size = f"the offsets {entry.base_offset} to {entry.end_offset - 1}", entry.end_byte - entry.start_byte
+    if len(data) != entry.stored_bytes or crc32c(data) != entry.crc:
+        raise damaged(where, part)
+    try:
+        aborted = msgspec.msgpack.decode(data[size:], type=list[AbortedTransaction])
+    except msgspec.MsgspecError as error:
+        raise damaged(where, part) from error
+    return Chunk(
+        entry.base_offset, entry.end_offset, entry.append_ms, entry.max_timestamp, data[:size], aborted, entry.crc
+    )
+
+
+def digest(data: Buffer) -> str:
+    """Return a checksum of 16 hexadecimal digits."""
+    return blake2b(data, digest_size=8).hexdigest()
+
+
+def damaged(where: str, part: str) -> DamagedObjectError:
+    """Return the error for a part of an object."""
+    return DamagedObjectError(f"{where} is truncated or damaged in {part}: replace it with an intact copy")
+
+
+def _named(entries: list[ManifestEntry], name: ObjectName) -> list[ManifestEntry]:
+    text = str(name)
+    return [entry if entry.name else replace(entry, name=text) for entry in entries]

@@ -1,0 +1,66 @@
+"""The parts of a broker that object storage uses."""
+
+import random
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from ottla.clock import Clock
+from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.cluster.object_storage.keys import logs_folder
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.cluster.settings.node_config import NodeConfig
+from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.effective_config import store_url
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_log import ObjectChain
+from ottla.kraft.metadata_cache import Metadata
+from ottla.kraft.quorum_controller import QuorumController
+from ottla.object_store.store import ObjectStore
+from ottla.storage.disk import Disk
+
+
+class StorageDependencies(NamedTuple):
+    """disk: its threads do long work. open_store: None for real buckets and folders."""
+
+    config: NodeConfig
+    metadata: Metadata
+    replicas: ReplicaManager
+    driver: RaftDriver
+    controller: QuorumController
+    controller_client: ControllerClient
+    transactions: TransactionCoordinators
+    clock: Clock
+    rng: random.Random
+    disk: Disk
+    open_store: Callable[[str], ObjectStore] | None
+
+    @property
+    def url(self) -> str:
+        """The cluster's object store, or ""."""
+        return store_url(self.metadata.image)
+
+    @property
+    def cluster_id(self) -> str:
+        """The id under which this cluster writes and deletes objects."""
+        return self.metadata.image.cluster_id
+
+    def require_url(self) -> str:
+        """Return the cluster's object store. Raises InvalidRequestError."""
+        if not self.url:
+            raise InvalidRequestError(f"this cluster has no object store: set {URL_KEY} (docs/backup.md)")
+        return self.url
+
+    def setting(self, key: str) -> Any:
+        """Return the current value of a broker key."""
+        return DynamicConfig(self.config.node_id, self.metadata, self.config.static).value(key)
+
+    def owns(self, chain: ObjectChain) -> bool:
+        """Return False for the objects of a restore's source, and those in the cluster's previous store."""
+        return chain.url == self.url and chain.folder.startswith(f"{logs_folder(self.cluster_id)}/")
+
+    def random_name(self) -> str:
+        """Return a part of a key that no other node chooses."""
+        return self.rng.randbytes(8).hex()

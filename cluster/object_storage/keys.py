@@ -1,0 +1,63 @@
+"""The keys of objects. A cluster writes and deletes only those with its own id. Pure.
+
+restore-points/CLUSTER/TIME-TOPICS-PARTITIONS-BYTES-DIGEST
+logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-DIGEST
+"""
+
+import re
+from typing import NamedTuple, Self
+from uuid import UUID
+
+RESTORE_POINTS = "restore-points"
+_NUMBERS = r"([0-9]{1,20})-" * 4
+
+
+def logs_folder(cluster_id: str) -> str:
+    """Return the folder of a cluster's records."""
+    return f"logs/{cluster_id}"
+
+
+def partition_folder(cluster_id: str, topic_id: UUID, partition: int) -> str:
+    """Return the folder that has a folder for each chain of a partition."""
+    return f"{logs_folder(cluster_id)}/{topic_id}/{partition}"
+
+
+class ObjectName(NamedTuple):
+    """The name of an object with records. digest: of its manifest, so other content never gets the same name."""
+
+    base_offset: int
+    end_offset: int
+    leader_epoch: int
+    manifest_bytes: int
+    digest: str
+
+    def __str__(self) -> str:
+        return "-".join(map(str, self))
+
+    @classmethod
+    def parse(cls, key: str) -> Self | None:
+        """Parse the last part of a key; None if it is another kind of object."""
+        match = re.fullmatch(_NUMBERS + "([0-9a-f]+)", key.rpartition("/")[2])
+        return cls(int(match[1]), int(match[2]), int(match[3]), int(match[4]), match[5]) if match else None
+
+
+class RestorePoint(NamedTuple):
+    """What the key of a restore point says. It has all records that were committed before `time_ms`."""
+
+    cluster_id: str
+    time_ms: int
+    topics: int
+    partitions: int
+    size_bytes: int
+    digest: str
+
+    @property
+    def key(self) -> str:
+        """The key of its object."""
+        return f"{RESTORE_POINTS}/{self.cluster_id}/{'-'.join(map(str, self[1:]))}"
+
+    @classmethod
+    def parse(cls, key: str) -> Self | None:
+        """Parse a key; None if it is another kind of object."""
+        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_NUMBERS}([0-9a-f]{{16}})", key)
+        return cls(match[1], int(match[2]), int(match[3]), int(match[4]), int(match[5]), match[6]) if match else None

@@ -1,0 +1,165 @@
+"""A leader's part of a restore point: it notes where its logs start and end, and reports them once they are uploaded.
+
+`backups/consistent_cut` explains the order of the steps.
+"""
+
+import asyncio
+from contextlib import suppress
+from typing import NamedTuple
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.messages import BackupError, CutStep
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition_state import LeaderState
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.remote_log import RemoteLog
+
+HOLD_S = 3.0
+"""High watermarks are released after this time, and the cut fails. It is below the timeout of a commit."""
+PIN_MS = 60_000
+"""Deleted records stay on the disk for at most this long because a cut needs them."""
+ABANDONED_S = 15.0
+COLLECT_S = 1.0
+POLL_S = 0.002
+LOGS_PER_REPLY = 1000
+
+
+class PartitionCut(NamedTuple):
+    """The records of a partition that belong to a restore point.
+
+    remote: as it was when the start was noted. open_transactions: their first offsets by producer id.
+    """
+
+    start_offset: int
+    remote: RemoteLog
+    leader_epoch: int
+    stable_offset: int
+    end_offset: int
+    open_transactions: dict[int, int]
+
+
+class Cut:
+    """One attempt. A partition moves from `starts` to `pending` to `uploaded`."""
+
+    def __init__(self, cut_id: str = "", began_ms: int = 0) -> None:
+        self.cut_id = cut_id
+        self.began_ms = began_ms
+        self.starts: dict[Partition, tuple[int, RemoteLog]] = {}
+        self.pending: dict[Partition, PartitionCut] = {}
+        self.uploaded: list[tuple[TopicIdPartition, RemoteLog]] = []
+        self.error: OttlaError | None = None
+        self.finished = asyncio.Event()
+
+    def report(self, partition: Partition, outcome: RemoteLog | OttlaError) -> None:
+        """End the upload of a partition."""
+        self.pending.pop(partition, None)
+        if isinstance(outcome, OttlaError):
+            self.error = outcome
+        else:
+            self.uploaded.append((partition.identity, outcome))
+        if self.error or not self.pending:
+            self.finished.set()
+
+
+class LeaderCuts:
+    """Takes part in one cut at a time. All methods raise OttlaError if it cannot be completed."""
+
+    def __init__(self, node: StorageDependencies) -> None:
+        self.current = Cut()
+        self._node = node
+        self._held: list[tuple[Partition, LeaderState]] = []
+        self._timer: asyncio.TimerHandle | None = None
+
+    def is_pinned(self, partition: Partition) -> bool:
+        """Return whether the start of the local log must not move now."""
+        cut = self.current
+        is_needed = partition in cut.starts or partition in cut.pending
+        return is_needed and self._node.clock.now_ms() < cut.began_ms + PIN_MS
+
+    async def take_step(self, step: CutStep) -> None:
+        """Hold and note high watermarks. The first step returns when all committed transactions have their markers."""
+        if step.is_first:
+            self._release()
+            cut = self.current = Cut(step.cut_id, self._node.clock.now_ms())
+            self._end_after(ABANDONED_S)
+            async for partition in in_slices(list(self._node.replicas.led())):
+                cut.starts[partition] = partition.start_offset, partition.remote
+        cut = self._require(step.cut_id)
+        for identity, leader_epoch in step.hold:
+            partition, state = self._leader(identity, leader_epoch)
+            if not self._held:
+                self._end_after(HOLD_S)
+            state.is_held = True
+            self._held.append((partition, state))
+        async for identity, leader_epoch in in_slices(step.note):
+            partition, _ = self._leader(identity, leader_epoch)
+            start = cut.starts.pop(partition, (partition.start_offset, partition.remote))
+            if start[1].is_downloading:
+                if not partition.remote.is_downloading:
+                    raise BackupError(f"{partition.name} has just been restored")
+                cut.report(partition, start[1])
+                continue
+            ends = partition.last_stable_offset, partition.high_watermark
+            cut.pending[partition] = PartitionCut(*start, leader_epoch, *ends, dict(partition.log.open_transactions))
+        while step.is_first and step.hold:
+            # The pause comes first: a coordinator applies a decision one iteration after its commit.
+            await asyncio.sleep(POLL_S)
+            self._require(step.cut_id)
+            if not any(self._awaits_markers(identity.partition) for identity, _ in step.hold):
+                return
+
+    def _leader(self, identity: TopicIdPartition, leader_epoch: int) -> tuple[Partition, LeaderState]:
+        partition = self._node.replicas.partitions.get(identity)
+        if partition is None:
+            raise BackupError(f"partition {identity.partition} of topic {identity.topic_id} has no log here yet")
+        state = partition.leader_in(leader_epoch)
+        if state.high_watermark < state.epoch_start_offset:
+            raise BackupError(f"the new leader of {partition.name} waits for its in-sync replicas")
+        return partition, state
+
+    def _awaits_markers(self, number: int) -> bool:
+        coordinator = self._node.transactions.runtime.shard_at(number).require_loaded()
+        return any(
+            metadata.state.is_commit and coordinator.latest(transactional_id) is metadata
+            for transactional_id, metadata in coordinator.open.items()
+        )
+
+    async def collect(self, cut_id: str) -> list[tuple[TopicIdPartition, RemoteLog]]:
+        """Release the high watermarks, and return partitions that were uploaded since the last call."""
+        cut = self._require(cut_id)
+        self._release()
+        self._end_after(ABANDONED_S)
+        cut.starts.clear()
+        if cut.pending and not cut.error:
+            cut.finished.clear()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(COLLECT_S):
+                    await cut.finished.wait()
+        if cut.error is not None:
+            raise cut.error
+        logs, cut.uploaded = cut.uploaded[:LOGS_PER_REPLY], cut.uploaded[LOGS_PER_REPLY:]
+        return logs
+
+    def end_cut(self, cut_id: str) -> None:
+        """Forget a cut, unless a newer one has replaced it."""
+        if self.current.cut_id == cut_id:
+            self._release()
+            self.current = Cut()
+
+    def _require(self, cut_id: str) -> Cut:
+        if self.current.cut_id != cut_id:
+            raise BackupError(f"transactions or nodes took more than {HOLD_S:g} s, or this node has restarted")
+        return self.current
+
+    def _end_after(self, delay_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = asyncio.get_running_loop().call_later(delay_s, self.end_cut, self.current.cut_id)
+
+    def _release(self) -> None:
+        held, self._held = self._held, []
+        for partition, state in held:
+            state.is_held = False
+            if partition.role is state and state.advance_high_watermark():
+                partition.high_watermark_moved()

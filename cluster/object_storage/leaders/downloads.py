@@ -1,0 +1,67 @@
+"""Fills the log of a restored partition that must be local. Its followers replicate the records as usual."""
+
+import asyncio
+
+from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.object_format import Chunk
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.replication.partition import Appended, Partition
+from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
+from ottla.records.transactions import AbortedBatches
+from ottla.storage.work_steps import yield_to_loop
+
+DOWNLOADS_MAX = 8
+
+
+class Downloader:
+    """Continues at the end of the log, so that a new leader repeats nothing."""
+
+    def __init__(self, node: StorageDependencies, chains: ChainStore, commits: RemoteLogCommits) -> None:
+        self._node = node
+        self._chains = chains
+        self._commits = commits
+        self._slots = asyncio.Semaphore(DOWNLOADS_MAX)
+
+    async def download(self, partition: Partition, epoch: int) -> None:
+        """Append all records, and let the partition serve when they are committed. Raises OttlaError."""
+        remote, log = partition.remote, partition.log
+        async with self._slots:
+            chunks = self._chains.chunks_between(remote, log.log_end_offset, remote.end_offset)
+            place = await anext(chunks, None)
+        while place is not None:
+            async with self._slots:
+                partition.require_writable(acks_all=True)
+                await self._append(partition, epoch, await self._chains.read_chunk(*place))
+                place = await anext(chunks, None)
+            await _until_committed(partition, epoch)
+        await _until_committed(partition, epoch)
+        await self._commits.commit_log(partition, epoch, RemoteLog(version=remote.version))
+
+    async def _append(self, partition: Partition, epoch: int, chunk: Chunk) -> None:
+        await yield_to_loop()
+        partition.leader_in(epoch)
+        partition.append_restored(_plain_batches(chunk, partition.log.log_end_offset), self._node.clock.wall_ms())
+        self._node.replicas.request_flush(partition)
+
+
+async def _until_committed(partition: Partition, epoch: int) -> None:
+    if (committed := partition.committed(Appended(0, partition.log.log_end_offset, -1, epoch))) is not None:
+        await committed
+
+
+def _plain_batches(chunk: Chunk, start_offset: int) -> bytes:
+    """Return the committed batches without their producers, whose ids may be in use in this cluster (redpanda#31659).
+
+    The last batch stays in any case, if only without records, so that the log ends where the chunk does.
+    """
+    aborted, batches = AbortedBatches(chunk.aborted), []
+    for position, header in iter_headers(chunk.batches):
+        attributes = header.attributes & ~(TRANSACTIONAL_BIT | CONTROL_BIT)
+        plain = header._replace(attributes=attributes, producer_id=-1, producer_epoch=-1, base_sequence=-1)
+        if header.next_offset > start_offset and not header.is_control and header not in aborted:
+            batches.append(seal(plain, chunk.batches[position + HEADER_BYTES : position + header.size]))
+        elif header.next_offset == chunk.end_offset:
+            batches.append(empty_batch(plain))
+    return b"".join(batches)

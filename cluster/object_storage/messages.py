@@ -1,0 +1,86 @@
+"""The requests about object storage that nodes send to each other."""
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.peers.network import TrafficClass
+from ottla.cluster.peers.rpc import RpcEndpoint, RpcMethod
+from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.remote_log import RemoteLog
+
+LeaderEpochs = list[tuple[TopicIdPartition, int]]
+
+
+class BackupError(OttlaError):
+    """An upload or a restore point is not possible at the moment."""
+
+    code = ErrorCode.REQUEST_TIMED_OUT
+    retriable = True
+
+
+class CheckStore(Struct, frozen=True, tag=True):
+    """Asks a node to read an object that another one has written, and to try its own rights."""
+
+    url: str
+    key: str
+
+
+class CutStep(Struct, frozen=True, tag=True):
+    """Asks a leader to hold some high watermarks and to note others. is_first: it also notes all start offsets."""
+
+    cut_id: str
+    hold: LeaderEpochs
+    note: LeaderEpochs
+    is_first: bool
+
+
+class CollectCut(Struct, frozen=True, tag=True):
+    """Releases the high watermarks, and returns the `logs` of some more partitions that are uploaded."""
+
+    cut_id: str
+
+
+class EndCut(Struct, frozen=True, tag=True):
+    """Ends a cut, complete or not."""
+
+    cut_id: str
+
+
+class CreateRestorePoint(Struct, frozen=True, tag=True):
+    """Asks the active controller for a `restore_point`."""
+
+
+class Restore(Struct, frozen=True, tag=True):
+    """Asks the active controller to restore the newest restore point that is not after `at_ms`.
+
+    url: "" for the cluster's store. cluster_id: of the source; needed if several use the URL. topic: "" for all.
+    """
+
+    url: str = ""
+    cluster_id: str = ""
+    at_ms: int | None = None
+    topic: str = ""
+    new_name: str = ""
+    validate_only: bool = False
+
+
+class DescribeProblems(Struct, frozen=True, tag=True):
+    """Returns the `notes` of a node on what fails."""
+
+
+class StorageReply(Struct, frozen=True, omit_defaults=True):
+    """The reply to any of these requests."""
+
+    logs: Sequence[tuple[TopicIdPartition, RemoteLog]] = ()
+    restore_point: RestorePoint | None = None
+    notes: Sequence[str] = ()
+
+
+StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems
+StoragePeers = RpcEndpoint[StorageRequest, StorageReply]
+OBJECT_STORAGE: RpcMethod[StorageRequest, StorageReply] = RpcMethod(
+    "ObjectStorage", StorageRequest, StorageReply, TrafficClass.CLIENTS
+)

@@ -1,0 +1,1 @@
+"""Serves records that are only in an object store."""

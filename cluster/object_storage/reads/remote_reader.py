@@ -1,0 +1,102 @@
+"""Answers reads from the cache. A miss starts a download, so a fetch serves the partitions that are ready."""
+
+import asyncio
+import logging
+from copy import copy
+from functools import partial
+
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.reads.chunk_cache import CachedChunk, ChunkCache
+from ottla.cluster.replication.partition import LogRead, Partition
+from ottla.cluster.services.remote_tier import DownloadPendingError
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+from ottla.object_store.store import ObjectStoreError
+from ottla.records.transactions import AbortedTransaction
+
+log = get_logger("object_storage")
+
+DOWNLOADS_MAX = 16
+PARTITION_DOWNLOADS_MAX = 8
+READ_AHEAD_CHUNKS = 4
+FAILURE_S = 1.0
+"""Readers get the error of a download for this long before it is tried again."""
+
+
+class RemoteReader:
+    """Reads the records below the start of a local log, on leaders and followers."""
+
+    def __init__(self, node: StorageDependencies, chains: ChainStore) -> None:
+        self.cache = ChunkCache(node.clock, partial(node.setting, "remote.storage.cache.bytes"))
+        self._clock = node.clock
+        self._chains = chains
+        self._downloads: dict[Partition, dict[int, OttlaError | None]] = {}
+        """By offset: None while the download waits or runs."""
+        self._requested: list[tuple[Partition, int]] = []
+        self._has_requests = asyncio.Event()
+        self._slots = asyncio.Semaphore(DOWNLOADS_MAX)
+        self._lines = RateLimitedLogger(log, LASTING_S)
+
+    def read(
+        self, partition: Partition, offset: int, max_bytes: int, *, min_one_batch: bool
+    ) -> tuple[LogRead, list[AbortedTransaction]]:
+        """Read as `RemoteTier` describes."""
+        cached, local_start = self.cache.find(partition.identity, offset), partition.log.log_start_offset
+        if cached is None:
+            if (error := self._request(partition, offset)) is not None:
+                raise copy(error)
+            raise DownloadPendingError(f"offset {offset} of {partition.name} is still being downloaded: try again")
+        for ahead in () if self.cache.is_full or self._slots.locked() else cached.read_ahead:
+            if ahead < local_start and self.cache.find(partition.identity, ahead) is None:
+                self._request(partition, ahead)
+        read = cached.read(range(offset, local_start), max_bytes, min_one_batch=min_one_batch)
+        return read, [
+            transaction
+            for transaction in cached.chunk.aborted
+            if max(offset, transaction.first_offset) < read.next_offset and offset <= transaction.last_offset
+        ]
+
+    def _request(self, partition: Partition, offset: int) -> OttlaError | None:
+        downloads = self._downloads.setdefault(partition, {})
+        if offset not in downloads and len(downloads) < PARTITION_DOWNLOADS_MAX:
+            downloads[offset] = None
+            self._requested.append((partition, offset))
+            self._has_requests.set()
+        return downloads.get(offset)
+
+    async def run_downloads(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            while await self._has_requests.wait():
+                self._has_requests.clear()
+                for partition, offset in self._requested:
+                    tasks.create_task(self._download(partition, offset))
+                self._requested.clear()
+
+    async def _download(self, partition: Partition, offset: int) -> None:
+        downloads = self._downloads[partition]
+        try:
+            async with self._slots:
+                if self.cache.find(partition.identity, offset) is None and offset >= partition.start_offset:
+                    await self._load(partition, offset)
+        except OttlaError as error:
+            self._lines.write(logging.WARNING, "remote read failed", partition=partition.name, error=str(error))
+            downloads[offset] = error
+            partition.on_commit.run()
+            await asyncio.sleep(FAILURE_S)
+        del downloads[offset]
+        if not downloads:
+            del self._downloads[partition]
+        partition.on_commit.run()
+
+    async def _load(self, partition: Partition, offset: int) -> None:
+        places = [place async for place in self._chains.chunks_between(partition.remote, offset, offset + 1)]
+        if not places:
+            raise ObjectStoreError(f"this node knows no object with offset {offset} of {partition.name} yet: try again")
+        chain, entry = places[0]
+        async with self.cache.reserve(entry.stored_bytes):
+            chunk = await self._chains.read_chunk(chain, entry)
+        read_ahead = self._chains.chunk_ends(entry)[:READ_AHEAD_CHUNKS]
+        self.cache.add(partition.identity, CachedChunk(chunk, entry.stored_bytes, read_ahead, self._clock.now_ms()))

@@ -1,0 +1,117 @@
+"""The entry to object storage for the rest of a node. It starts the runtime when that is first needed."""
+
+import asyncio
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.failover.controller_locator import ControllerLocator
+from ottla.cluster.object_storage import messages as m
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
+from ottla.cluster.replication.partition import Partition
+from ottla.kraft.metadata.image import MetadataImage
+
+if TYPE_CHECKING:
+    from ottla.cluster.object_storage.runtime import StorageRuntime
+
+
+class BackupStatus(NamedTuple):
+    """What the metadata says about the cluster's backup and about restores.
+
+    restore_point_ms: the time of the newest restore point in the store, or 0. sources: the stores of other objects
+    that partitions or this restore point still need. source_bytes: what is left to copy or download from there.
+    """
+
+    url: str
+    interval_ms: int
+    restore_point_ms: int
+    remote_bytes: int
+    sources: list[str]
+    source_bytes: int
+    downloading_partitions: int
+
+
+class ObjectStorageService:
+    """Answers requests about backups. The listeners have authorized them."""
+
+    def __init__(self, dependencies: StorageDependencies, rpc: PeerRpc, controller: ControllerLocator) -> None:
+        self._node = dependencies
+        self._peers = rpc.register(m.OBJECT_STORAGE, self, controller)
+        self._needed = asyncio.Event()
+
+    @cached_property
+    def runtime(self) -> "StorageRuntime":
+        """Everything that talks to object stores."""
+        from ottla.cluster.object_storage.runtime import StorageRuntime
+
+        self._needed.set()
+        return StorageRuntime(self._node, self._peers)
+
+    async def run_when_needed(self) -> None:
+        """Run until cancelled."""
+        await self._needed.wait()
+        await self.runtime.run_object_storage()
+
+    def roles_changed(self, image: MetadataImage) -> None:
+        """Start the runtime if the cluster has or had an object store."""
+        if image.remote_logs or self._node.url:
+            self._needed.set()
+
+    async def handle_rpc(self, request: m.StorageRequest) -> m.StorageReply:
+        """Answer a node."""
+        return await self.runtime.handle_rpc(request)
+
+    async def check_store(self, url: str) -> None:
+        """Raise OttlaError unless all live nodes can use a store and see the same one."""
+        await self.runtime.store_check.check_nodes(url)
+
+    async def create_restore_point(self, timeout_s: float) -> RestorePoint:
+        """Write a restore point now. Raises OttlaError."""
+        self._node.require_url()
+        reply = await self._peers.call_target(m.CreateRestorePoint(), timeout_s, timeout_s)
+        assert reply.restore_point is not None
+        return reply.restore_point
+
+    async def restore(self, request: m.Restore, timeout_s: float) -> m.StorageReply:
+        """Restore the metadata; the leaders then get the records. A repeated request continues. Raises OttlaError."""
+        return await self._peers.call_target_once(request, timeout_s)
+
+    async def status(self) -> BackupStatus:
+        """Return the state of the backup, without a request to any store or node."""
+        node, image = self._node, self._node.metadata.image
+        last = image.last_restore_point
+        time_ms, sources = (last.time_ms, set(last.sources)) if last.url == node.url else (0, set())
+        remote_bytes = source_bytes = downloading = 0
+        async for log in in_slices(log for logs in image.remote_logs.values() for log in logs.values()):
+            downloading += log.is_downloading
+            for chain in log.chains:
+                if node.owns(chain):
+                    remote_bytes += chain.size_bytes
+                else:
+                    sources.add(chain.url)
+                    source_bytes += chain.size_bytes
+        interval_ms = node.setting("backup.interval.ms")
+        return BackupStatus(node.url, interval_ms, time_ms, remote_bytes, sorted(sources), source_bytes, downloading)
+
+    async def problems(self) -> list[str]:
+        """Return what fails on the live nodes, a few sentences for each. They may name topics."""
+        if not self._needed.is_set():
+            return []
+        live = [node_id for node_id, broker in sorted(self._node.metadata.image.brokers.items()) if not broker.fenced]
+        calls = (self._peers.call_or_none(node_id, m.DescribeProblems(), ATTEMPT_S) for node_id in live)
+        return [
+            f"node {node_id}: {note}"
+            for node_id, reply in zip(live, await asyncio.gather(*calls), strict=True)
+            for note in (["no answer"] if reply is None else reply.notes)
+        ]
+
+    def obstacle(self, partition: Partition) -> str:
+        """Return why a partition that this node leads does not upload or free its disk, or ""."""
+        return self.runtime.leaders.obstacle(partition) if self._needed.is_set() else ""
+
+    @property
+    def failed_requests(self) -> int:
+        """How many uploads, downloads and checks of this node have failed in an object store."""
+        return self.runtime.stores.failed_requests if self._needed.is_set() else 0

@@ -1,0 +1,138 @@
+"""Opens object stores, and checks that all nodes see the same one."""
+
+import asyncio
+from collections.abc import AsyncIterator, Iterator, Mapping
+from contextlib import asynccontextmanager, contextmanager
+from functools import lru_cache
+
+from ottla.cluster.object_storage.dependencies import StorageDependencies
+from ottla.cluster.object_storage.keys import logs_folder
+from ottla.cluster.object_storage.messages import BackupError, CheckStore, StoragePeers, StorageReply, StorageRequest
+from ottla.errors import OttlaError
+from ottla.object_store.opening import open_store
+from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
+
+CHECK_S = 6.0
+
+
+class Stores:
+    """The clients of the stores that this node uses."""
+
+    def __init__(self, node: StorageDependencies) -> None:
+        self.failed_requests = 0
+        self._open_store = lru_cache(16)(node.open_store or open_store)
+
+    @contextmanager
+    def using(self, url: str) -> Iterator[ObjectStore]:
+        """Provide a store, and count the block's ObjectStoreError."""
+        try:
+            yield self._open_store(url)
+        except ObjectStoreError:
+            self.failed_requests += 1
+            raise
+
+    async def listing(self, url: str, folder: str) -> AsyncIterator[StoredObject]:
+        """Yield the objects below a folder. Raises ObjectStoreError."""
+        with self.using(url) as store:
+            async for page in store.list_objects(folder):
+                for stored in page:
+                    yield stored
+
+
+@asynccontextmanager
+async def time_limit(timeout_s: float, what: str) -> AsyncIterator[None]:
+    """Raise ObjectStoreError if the block takes longer."""
+    try:
+        async with asyncio.timeout(timeout_s):
+            yield
+    except TimeoutError:
+        raise ObjectStoreError(f"{what} took more than {timeout_s:g} s: check the object store") from None
+
+
+async def call_nodes(
+    peers: StoragePeers, requests: Mapping[int, StorageRequest], timeout_s: float
+) -> list[StorageReply]:
+    """Send a request to each node, and wait for all. Raises BackupError with the first node's error."""
+
+    async def call(node_id: int) -> StorageReply | BackupError:
+        try:
+            return await peers.call(node_id, requests[node_id], timeout_s)
+        except OttlaError as error:
+            return BackupError(f"node {node_id}: {error}")
+
+    replies = []
+    for reply in await asyncio.gather(*map(call, requests)):
+        if isinstance(reply, BackupError):
+            raise reply
+        replies.append(reply)
+    return replies
+
+
+class StoreCheck:
+    """Lets the other nodes read an object that this node knows."""
+
+    def __init__(self, node: StorageDependencies, stores: Stores, peers: StoragePeers) -> None:
+        self._node = node
+        self._stores = stores
+        self._peers = peers
+        self._turn = asyncio.Lock()
+        self._sharing: dict[int, tuple[str, int]] = {}
+        """By node id: the URL of its last successful check, and its broker epoch then."""
+
+    async def check_nodes(self, url: str) -> None:
+        """Check that every live node can write, list, read and delete there. Raises ObjectStoreError, BackupError."""
+        key = f"{self._probe_folder()}/probe"
+        with self._stores.using(url) as store:
+            async with time_limit(2 * CHECK_S, f"the check of {url}"):
+                await store.put(key, b"1")
+                try:
+                    self._sharing |= await self.check_readable(url, key)
+                except BackupError:
+                    await store.delete(key)
+                    raise
+                await store.delete(key)
+
+    async def check_readable(self, url: str, key: str) -> dict[int, tuple[str, int]]:
+        """Check that every live node can read an object, and return these nodes. Raises BackupError."""
+        brokers = self._node.metadata.image.brokers.values()
+        live = {broker.node_id: (url, broker.broker_epoch) for broker in brokers if not broker.fenced}
+        await call_nodes(self._peers, dict.fromkeys(live, CheckStore(url, key)), CHECK_S + 1)
+        return live
+
+    async def check_this_node(self, request: CheckStore) -> None:
+        """Answer another node's check. Nothing is written to the source of a restore. Raises ObjectStoreError."""
+        with self._stores.using(request.url) as store:
+            async with time_limit(CHECK_S, f"the check of {request.url}"):
+                try:
+                    await store.get(request.key, 0, 1)
+                except MissingObjectError:
+                    raise ObjectStoreError(
+                        f"{request.url} lacks an object that another node sees: give all nodes the same store"
+                    ) from None
+                if request.key.endswith("/probe"):
+                    folder = self._probe_folder()
+                    await store.put(f"{folder}/probe", b"1")
+                    if not [page async for page in store.list_objects(folder) if page]:
+                        raise ObjectStoreError(f"{request.url} does not list new objects at once: use another store")
+                    await store.delete(f"{folder}/probe")
+
+    async def require_shared(self, url: str) -> None:
+        """Check the nodes that have started since their last check. Raises ObjectStoreError, BackupError.
+
+        A node that is down is assumed to see a bucket, but not a folder.
+        """
+        async with self._turn:
+            if self._unchecked(url, fenced=False):
+                await self.check_nodes(url)
+        if url.startswith("file:") and (down := self._unchecked(url, fenced=True)):
+            raise BackupError(f"node {down[0]} is down, and may not see {url}: start or unregister it")
+
+    def _unchecked(self, url: str, *, fenced: bool) -> list[int]:
+        return [
+            node_id
+            for node_id, broker in self._node.metadata.image.brokers.items()
+            if broker.fenced == fenced and self._sharing.get(node_id) != (url, broker.broker_epoch)
+        ]
+
+    def _probe_folder(self) -> str:
+        return f"{logs_folder(self._node.cluster_id)}/probes/{self._node.random_name()}"

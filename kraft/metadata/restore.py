@@ -1,0 +1,172 @@
+"""Turns the metadata of a restore point into records of this cluster. Pure.
+
+Replicas are placed anew. Leader epochs and producer ids continue far above the saved ones, because clients may
+remember later ones.
+"""
+
+from collections.abc import Collection, Iterator
+from uuid import UUID
+
+from msgspec.structs import replace
+
+from ottla.kraft.metadata import assignments
+from ottla.kraft.metadata import records as r
+from ottla.kraft.metadata.acls import each_acl
+from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
+from ottla.kraft.metadata.draft import ControllerResult, Draft
+from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
+from ottla.kraft.metadata.errors import InvalidRequestError, TopicExistsError
+from ottla.kraft.metadata.image import MetadataImage, TopicImage
+from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, URL_KEY
+from ottla.kraft.metadata.remote_log import stays_local
+from ottla.kraft.metadata.replies import Restored
+from ottla.kraft.metadata.requests import RestoreMetadata
+from ottla.kraft.metadata.topic_names import (
+    AUDIT_TOPIC,
+    RESERVED_TOPICS,
+    check_collision,
+    check_new_name,
+    collision_keys,
+)
+
+RECORDS_PER_ENTRY = 4000
+"""A log entry ends after the topic that reaches this number."""
+RETENTION_KEYS = ("cleanup.policy", "retention.ms", "retention.bytes")
+"""Other defaults than the source's could delete restored records, so a topic gets its values of these keys."""
+
+
+def restore_metadata(draft: Draft, request: RestoreMetadata, voters: Collection[int]) -> ControllerResult:
+    """Restore one topic, or the next part of a cluster.
+
+    Raises InvalidRequestError, TopicExistsError, and the errors of creating a topic.
+    """
+    draft.require_level(r.OBJECT_STORAGE_LEVEL, "restores")
+    # A voter that has not registered yet never lowers a replication factor.
+    hosts = draft.image.hosts().count({*voters, *draft.image.brokers})
+    if request.topic:
+        topics = [request.saved.topics_by_name[request.topic]]
+        check_new_name(request.new_name)
+        if request.new_name in RESERVED_TOPICS:
+            raise InvalidRequestError(f"{request.new_name} is an internal topic: give it another name with --as")
+        check_collision(request.new_name, collision_keys(draft.delta.topic_names()))
+        _restore_topic(draft, request, topics[0], (request.new_name, draft.new_uuid()), hosts)
+        more = False
+    else:
+        # Coordinators drop what belongs to unknown topics, so their own topics come last.
+        topics = sorted(request.saved.topics_by_id.values(), key=lambda topic: topic.name in RESERVED_TOPICS)
+        more = _restore_cluster(draft, request, topics, hosts)
+    reply = Restored(notes=tuple(_notes(draft.image, request, topics, hosts)), more=more)
+    return ControllerResult([], reply) if request.validate_only else draft.result(reply)
+
+
+def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicImage], hosts: int) -> bool:
+    """Return whether topics are left for another entry."""
+    image = draft.image
+    names = sorted(image.topics_by_name.keys() - RESERVED_TOPICS)
+    if image.restore.key and (image.restore.key != request.key or (image.restore.is_complete and not names)):
+        # A topic id must never return: nodes that were down would still have its old logs.
+        raise InvalidRequestError(
+            "this cluster was restored before: start one with empty data directories, or restore one topic with --topic"
+        )
+    if not image.restore.key:
+        if names:
+            raise InvalidRequestError(
+                f"the cluster is not empty: it has {len(names)} topics, such as {names[0]!r}; stop its clients and "
+                "delete the topics, or restore one topic with --topic"
+            )
+        draft.emit(r.RestoreState(key=request.key))
+        # The cluster's own restore points lack these topics, so the next one is due.
+        draft.emit(r.LastRestorePoint())
+        draft.emit(r.ProducerIds(next_id=max(image.next_producer_id, request.saved.next_producer_id) + PRODUCER_IDS))
+        for record in (*_settings(request.saved, image, hosts), *_access(request.saved, image)):
+            draft.emit(record)
+    elif image.restore.is_complete:
+        return False
+    for topic in topics:
+        existing = draft.delta.topic_id(topic.name)
+        if existing == topic.topic_id or (existing is not None and topic.name == AUDIT_TOPIC):
+            continue
+        if len(draft.records) >= RECORDS_PER_ENTRY and not request.validate_only:
+            return True
+        if existing is not None and topic.name in RESERVED_TOPICS:
+            # A client that is still running has caused its creation.
+            draft.emit(r.RemoveTopic(topic_id=existing))
+        # Retry logs and delayed records name topics by their ids.
+        _restore_topic(draft, request, topic, (topic.name, topic.topic_id), hosts)
+    draft.emit(r.RestoreState(key=request.key, is_complete=True))
+    return False
+
+
+def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterator[r.Record]:
+    own_keys = {URL_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
+    for resource, values in saved.configs.items():
+        if resource == r.CLUSTER or resource.type not in (r.ResourceType.TOPIC, r.ResourceType.BROKER):
+            for key, value in values.items():
+                if key == "default.replication.factor":
+                    value = str(min(int(value), hosts))
+                if key not in own_keys:
+                    yield r.Config(resource_type=resource.type, name=resource.name, key=key, value=value)
+    for entity, rates in saved.quotas.items():
+        yield from (r.ClientQuota(entity=entity, key=key, rate=rate) for key, rate in rates.items())
+
+
+def _access(saved: MetadataImage, image: MetadataImage) -> Iterator[r.Record]:
+    yield from (r.AccessControlEntry(acl=acl) for acl in each_acl(saved.acls))
+    for user, credentials in saved.scram_credentials.items():
+        if user not in image.scram_credentials:
+            for mechanism, credential in credentials.items():
+                yield r.UserScramCredential(user=user, mechanism=mechanism, credential=credential)
+    if saved.decoy_key and not image.decoy_key:
+        yield r.DecoyKey(key=bytes(saved.decoy_key))
+
+
+def _restore_topic(
+    draft: Draft, request: RestoreMetadata, topic: TopicImage, identity: tuple[str, UUID], hosts: int
+) -> None:
+    name, topic_id = identity
+    if draft.delta.topic_id(name) is not None:
+        raise TopicExistsError(f"topic {name!r} already exists: delete it, or restore it with --topic and --as")
+    draft.emit(r.Topic(name=name, topic_id=topic_id))
+    layers, defaults = config_layers(request.saved, topic=topic.name, static=request.static), draft.config_layers()
+    retention = {key: layers.topic_value(key)[0] for key in RETENTION_KEYS}
+    values = {key: value for key, value in retention.items() if value != defaults.topic_value(key)[0]}
+    for key, value in (values | dict(request.saved.config(topic_resource(topic.name)))).items():
+        if key not in THROTTLED_REPLICAS_KEYS:
+            draft.emit(r.Config(resource_type=r.ResourceType.TOPIC, name=name, key=key, value=value))
+    may_be_remote = store_url(draft.image) or topic_value(layers, TIERED_KEY)
+    downloads = stays_local(name, retention["cleanup.policy"]) or not may_be_remote
+    placed: list[tuple[int, ...]] = []
+    while count := min(len(topic.partitions) - len(placed), assignments.MAX_PARTITIONS_PER_REQUEST):
+        placed += assignments.place_replicas(draft, name, count, min(_replication_factor(topic), hosts), placed)
+    for number, replicas in enumerate(placed):
+        epoch = topic.partitions[number].leader_epoch + LEADER_EPOCHS
+        draft.emit(replace(assignments.new_partition(draft, topic_id, number, replicas), leader_epoch=epoch))
+        log = request.saved.remote_log(topic.topic_id, number)
+        if log.end_offset:
+            log = replace(log, restored_ms=request.now_ms, is_downloading=downloads and bool(log.chains))
+            draft.emit(r.RemoteLogRecord(topic_id=topic_id, partition=number, log=log))
+
+
+def _replication_factor(topic: TopicImage) -> int:
+    return len(topic.partitions[0].target_replicas)
+
+
+def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicImage], hosts: int) -> Iterator[str]:
+    """Say how the result differs from the source."""
+    saved = request.saved
+    if reduced := sum(_replication_factor(topic) > hosts for topic in topics):
+        yield f"The replication factor of {reduced} topics is lowered to {hosts}, the number of hosts."
+    if not store_url(image):
+        yield (
+            f"This cluster has no {URL_KEY}. So a partition serves only when it is downloaded, and tiered topics "
+            "continue to depend on the source."
+        )
+    if request.topic or image.restore.key == request.key:
+        return
+    if users := sorted(saved.scram_credentials.keys() & image.scram_credentials.keys()):
+        yield f"These users exist already and keep their present passwords: {', '.join(users[:100])}."
+    if any(resource.type == r.ResourceType.BROKER and resource.name for resource in saved.configs):
+        yield "The settings of single brokers are not restored."
+    if saved.topic(AUDIT_TOPIC) and image.topic(AUDIT_TOPIC):
+        yield f"This cluster keeps its own {AUDIT_TOPIC}. Restore the old one with --topic and --as."

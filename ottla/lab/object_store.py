@@ -1,0 +1,79 @@
+"""Object stores in memory, with outages, lost responses and late writes."""
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import AsyncIterator, Callable
+from contextvars import Context
+from typing import TypeVar
+
+from ottla.clock import wall_ms
+from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
+
+T = TypeVar("T")
+
+LATE_S = 10.0
+
+
+class SimObjectStores:
+    """All stores of a simulation. Several clusters may share them."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self.objects: dict[str, tuple[bytes, int]] = {}
+        """Content and modification time, by URL and key."""
+        self.requests = Counter[str]()
+        self.is_down = False
+        self.latency_s = 0.01
+        self.failure_rate = 0.0
+        """The share of requests that fail. A third of these take effect nevertheless, and a third do so later."""
+        self._rng = rng
+
+    def open_store(self, url: str) -> ObjectStore:
+        """Return the store of a URL."""
+        return _SimStore(self, url)
+
+    async def request(self, method: str, where: str, effect: Callable[[], T]) -> T:
+        """Carry out a request, or fail. Raises ObjectStoreError."""
+        self.requests[method] += 1
+        await asyncio.sleep(self._rng.uniform(0, self.latency_s))
+        if self.is_down:
+            raise ObjectStoreError(f"cannot {method} {where}: the store answered 503")
+        if self._rng.random() < self.failure_rate:
+            delay_s = self._rng.choice((None, 0, self._rng.uniform(0, LATE_S)))
+            if delay_s is not None:
+                asyncio.get_running_loop().call_later(delay_s, effect, context=Context())
+            raise ObjectStoreError(f"cannot {method} {where}: no response")
+        result = effect()
+        await asyncio.sleep(self._rng.uniform(0, self.latency_s))
+        return result
+
+
+class _SimStore(ObjectStore):
+    def __init__(self, stores: SimObjectStores, url: str) -> None:
+        self.url = url
+        self._objects = stores.objects
+        self._request = stores.request
+
+    async def put(self, key: str, data: bytes) -> None:
+        where, now_ms = f"{self.url}/{key}", wall_ms()
+        assert self._objects.get(where, (data,))[0] == data, f"{where} gets other content (redpanda#9597)"
+        await self._request("put", where, lambda: self._objects.update({where: (data, now_ms)}))
+
+    async def get(self, key: str, start: int, size: int) -> memoryview:
+        where = f"{self.url}/{key}"
+        stored = await self._request("get", where, lambda: self._objects.get(where))
+        if stored is None:
+            raise MissingObjectError(f"{where} does not exist")
+        return memoryview(stored[0])[start : start + size]
+
+    async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:
+        prefix = f"{self.url}/{folder}/"
+        yield [
+            StoredObject(where[len(self.url) + 1 :], len(data), modified_ms)
+            for where, (data, modified_ms) in (await self._request("list", prefix, self._objects.copy)).items()
+            if where.startswith(prefix)
+        ]
+
+    async def delete(self, key: str) -> None:
+        where = f"{self.url}/{key}"
+        await self._request("delete", where, lambda: self._objects.pop(where, None))
