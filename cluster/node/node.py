@@ -14,6 +14,7 @@ from ottla.cluster.console.lab.own_faults import LabProcess
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.pending_tasks import log_pending_tasks
 from ottla.cluster.listeners.grpc.admin import GrpcAdmin
+from ottla.cluster.listeners.grpc.backups import BackupServices
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
@@ -347,6 +348,7 @@ def grpc_services(
         broker.acls,
         broker.users,
         TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
+        BackupServices(broker.object_storage, broker.authorizer),
     )
     groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.metadata)
     messaging = GrpcMessaging(

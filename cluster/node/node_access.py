@@ -85,6 +85,7 @@ class NodeAccess:
         broker.admin.on_change.add(self._changed)
         broker.delete_records.on_audit_event.add(self.audit.record_event)
         broker.transaction_admin.on_audit_event.add(self.audit.record_event)
+        broker.object_storage.on_audit_event.add(self.audit.record_event)
         broker.markers.on_audit_event.add(self.audit.record_event)
         broker.groups.audit.on_audit_event.add(self.audit.record_event)
         if isinstance(broker.authorizer, StandardAuthorizer):

@@ -4,6 +4,7 @@ import asyncio
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
+from ottla.callbacks import Callbacks
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.object_storage import messages as m
@@ -11,6 +12,7 @@ from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.security.audit.events import AuditEvent
 from ottla.kraft.metadata.image import MetadataImage
 
 if TYPE_CHECKING:
@@ -33,6 +35,18 @@ class BackupStatus(NamedTuple):
     downloading_partitions: int
 
 
+class RestorePointAge(NamedTuple):
+    """age_ms: of the newest restore point; without one, how long this node has waited for it. Both 0 without a store."""
+
+    age_ms: int = 0
+    interval_ms: int = 0
+
+    @property
+    def is_overdue(self) -> bool:
+        """The same rule as in monitoring/alerts.yml."""
+        return self.age_ms > max(3 * self.interval_ms, 60_000)
+
+
 class ObjectStorageService:
     """Answers requests about backups. The listeners have authorized them."""
 
@@ -40,6 +54,8 @@ class ObjectStorageService:
         self._node = dependencies
         self._peers = rpc.register(m.OBJECT_STORAGE, self, controller)
         self._needed = asyncio.Event()
+        self._without_point_since_ms: int | None = None
+        self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     @cached_property
     def runtime(self) -> "StorageRuntime":
@@ -58,6 +74,18 @@ class ObjectStorageService:
         """Start the runtime if the cluster has or had an object store."""
         if image.remote_logs or self._node.url:
             self._needed.set()
+        if self._node.url in ("", image.last_restore_point.url):
+            self._without_point_since_ms = None
+        elif self._without_point_since_ms is None:
+            self._without_point_since_ms = self._node.clock.wall_ms()
+
+    def restore_point_age(self) -> RestorePointAge:
+        """Return how old the backup is."""
+        node, last, now_ms = self._node, self._node.metadata.image.last_restore_point, self._node.clock.wall_ms()
+        if not node.url:
+            return RestorePointAge()
+        since_ms = last.time_ms if last.url == node.url else self._without_point_since_ms or now_ms
+        return RestorePointAge(max(now_ms - since_ms, 0), node.setting("backup.interval.ms"))
 
     async def handle_rpc(self, request: m.StorageRequest) -> m.StorageReply:
         """Answer a node."""

@@ -69,6 +69,9 @@ def up(
     base_port: BasePort = None,
     set_: Settings = None,
     secure: Secure = False,
+    backup: Annotated[
+        bool, typer.Option("--backup", help="Back the cluster up to DIR/backup, unless it has an object store.")
+    ] = False,
     json: common.Json = False,
 ) -> None:
     """Start all nodes that are not running, and wait until they serve. Creates the cluster if there is none."""
@@ -90,12 +93,14 @@ def up(
         cluster = _init_cluster(directory, nodes, base_port, set_, secure)
     with common.waiting(f"starting {len(cluster.nodes)} nodes"):
         common.run(cluster.up(common.guarded(cluster.start_stopped)))
+        url = common.run(cluster.enable_backup()) if backup else ""
     common.report(
         json,
-        _cluster_json(cluster),
+        _cluster_json(cluster) | ({"backup": url} if backup else {}),
         f"{len(cluster.nodes)} nodes serve; --bootstrap {cluster.bootstrap}\n"
         f"Kafka clients: {','.join(node.kafka for node in cluster.nodes)}",
         *_watched(cluster),
+        *([f"Backup: {url}"] if backup else []),
         *_logins(cluster),
     )
 

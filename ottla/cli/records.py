@@ -241,7 +241,7 @@ def milliseconds(text: str, option: str = "--timestamp") -> int:
     if text.isdigit():
         return int(text)
     try:
-        return int(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
+        return round(datetime.fromisoformat(text).astimezone().timestamp() * 1000)
     except ValueError:
         raise typer.BadParameter(
             f"{text!r} is neither like 2026-11-23T12:00:00 nor milliseconds", param_hint=option

@@ -1,4 +1,4 @@
-"""`ottla topics list --long`: shows the sizes of topics."""
+"""The sizes of topics, for `ottla topics list --long` and `ottla topics describe`."""
 
 from collections.abc import Iterable, Sequence
 from typing import Any
@@ -79,6 +79,38 @@ def table(sizes: Iterable[TopicSize]) -> tuple[list[str], list[list[object]]]:
         [each.topic, each.partitions, each.replicas, each.records, None if each.bytes is None else human(each.bytes)]
         for each in sizes
     ]
+
+
+class PartitionStorage(msgspec.Struct):
+    """Where the records of a partition are, as its leader reports it in `ReplicaLog`."""
+
+    size_bytes: int
+    remote_bytes: int
+    local_start_offset: int
+    uploaded_offset: int
+    obstacle: str
+
+
+StorageByPartition = dict[tuple[str, int], PartitionStorage]
+
+
+async def partition_storage(bootstrap: str, topics: Sequence[Any]) -> StorageByPartition:
+    """Ask the leaders of these topics. The partitions of a leader that does not answer are left out."""
+    from ottla.client.admin import Admin
+    from ottla.errors import OttlaError
+
+    storage = {}
+    async with Admin(bootstrap) as admin:
+        for node_id in sorted({partition.leader_id for topic in topics for partition in topic.partitions} - {-1}):
+            try:
+                logs = (await admin.log_dir(node_id, [topics[0].name] if len(topics) == 1 else [])).replicas
+            except OttlaError as error:
+                echo(f"ottla: the sizes on node {node_id} are unknown: {error}", err=True)
+                continue
+            for log in logs:
+                if log.leads:
+                    storage[log.topic, log.partition] = msgspec.convert(log, PartitionStorage, from_attributes=True)
+    return storage
 
 
 def human(size: int) -> str:

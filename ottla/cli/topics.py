@@ -9,7 +9,7 @@ from ottla.cli.completion import topic_names
 from ottla.cli.configs import Set, Unset, show_or_change
 from ottla.cli.records import Topic
 from ottla.cli.terminal import echo
-from ottla.cli.topic_sizes import table, topic_sizes
+from ottla.cli.topic_sizes import PartitionStorage, StorageByPartition, human, partition_storage, table, topic_sizes
 
 app = typer.Typer(no_args_is_help=True, help="Create, show, change and delete topics.")
 
@@ -136,6 +136,8 @@ def describe(
 ) -> None:
     """Show leaders, replicas, in-sync replicas (ISR), eligible leader replicas (ELR) and settings.
 
+    With an object store, also show local and remote sizes, and why a partition does not upload or free its disk.
+
     With --under-replicated or --unavailable, the exit code is 1 if there are such partitions.
     """
     found = _topics(bootstrap, topic or [])
@@ -146,15 +148,17 @@ def describe(
     ]
     if filtered:
         shown = [(each, partitions) for each, partitions in shown if partitions]
+    uploaded = [described for described, _ in shown if described.uses_object_store]
+    storage = common.ask(partition_storage(bootstrap, uploaded)) if uploaded else {}
     if json:
-        common.print_json([_as_json(each, partitions) for each, partitions in shown])
+        common.print_json([_as_json(each, partitions, storage) for each, partitions in shown])
     else:
-        _print_topics(shown)
+        _print_topics(shown, storage)
     if filtered and shown:
         raise typer.Exit(1)
 
 
-def _print_topics(shown: list[tuple[Any, list[Any]]]) -> None:
+def _print_topics(shown: list[tuple[Any, list[Any]]], storage: StorageByPartition) -> None:
     for each, partitions in shown:
         configs = ",".join(f"{key}={value}" for key, value in sorted(each.configs.items()))
         replicas = len(each.partitions[0].replicas) if each.partitions else 0
@@ -163,7 +167,7 @@ def _print_topics(shown: list[tuple[Any, list[Any]]]) -> None:
             + (f"  {configs}" if configs else "")
         )
         common.print_table(
-            ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR"],
+            ["PARTITION", "LEADER", "EPOCH", "REPLICAS", "ISR", "ELR", *(("LOCAL", "REMOTE") if storage else ())],
             [
                 (
                     one.partition,
@@ -172,10 +176,18 @@ def _print_topics(shown: list[tuple[Any, list[Any]]]) -> None:
                     _ids(one.replicas),
                     _ids(one.isr),
                     _ids(one.elr) or "-",
+                    *(_sizes(storage.get((each.name, one.partition))) if storage else ()),
                 )
                 for one in partitions
             ],
         )
+        for partition in partitions:
+            if (stored := storage.get((each.name, partition.partition))) and stored.obstacle:
+                echo(f"{each.name}-{partition.partition}: {stored.obstacle}")
+
+
+def _sizes(stored: PartitionStorage | None) -> tuple[str, str]:
+    return (human(stored.size_bytes), human(stored.remote_bytes)) if stored else ("-", "-")
 
 
 @app.command()
@@ -298,7 +310,7 @@ def _ids(ids: Any) -> str:
     return ",".join(str(each) for each in ids)
 
 
-def _as_json(topic: Any, partitions: list[Any]) -> dict[str, Any]:
+def _as_json(topic: Any, partitions: list[Any], storage: StorageByPartition) -> dict[str, Any]:
     return {
         "name": topic.name,
         "topic_id": topic.topic_id,
@@ -314,6 +326,7 @@ def _as_json(topic: Any, partitions: list[Any]) -> dict[str, Any]:
                 "elr": list(each.elr),
                 "adding_replicas": list(each.adding_replicas),
                 "removing_replicas": list(each.removing_replicas),
+                **({"storage": storage.get((topic.name, each.partition))} if topic.uses_object_store else {}),
             }
             for each in partitions
         ],

@@ -19,6 +19,7 @@ from ottla.v1 import admin_pb2_grpc, common_pb2
 
 TIMEOUT_S = 15.0
 QUORUM_TIMEOUT_S = 40.0
+STORE_TIMEOUT_S = 300.0
 
 Reply = TypeVar("Reply")
 
@@ -340,6 +341,53 @@ class Admin(GroupAdmin):
         request = pb.UpdateMetadataLevelRequest(level=level)
         reply = await self._ask(lambda stub, timeout: stub.UpdateMetadataLevel(request, timeout=timeout))
         return reply.level
+
+    async def backup_status(self) -> pb.DescribeBackupResponse:
+        """Return the last restore point, what is left of a restore, and what fails."""
+        return await self._ask(lambda stub, timeout: stub.DescribeBackup(pb.DescribeBackupRequest(), timeout=timeout))
+
+    async def restore_points(
+        self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None
+    ) -> pb.ListRestorePointsResponse:
+        """List the restore points up to a time, oldest first. url: of the store; by default the cluster's own."""
+        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms)
+        return await self._ask(lambda stub, timeout: stub.ListRestorePoints(request, timeout=timeout), STORE_TIMEOUT_S)
+
+    async def create_restore_point(self, timeout_s: float = 60.0) -> pb.RestorePoint:
+        """Write a restore point with everything that is committed now."""
+        request = pb.CreateRestorePointRequest()
+        reply = await self._ask(lambda stub, timeout: stub.CreateRestorePoint(request, timeout=timeout), timeout_s)
+        _raise(reply)
+        return reply.restore_point
+
+    async def verify_restore_point(
+        self, key: str, url: str = "", *, on_progress: Callable[[int], None] = lambda _: None
+    ) -> list[str]:
+        """Read a restore point back, and return its missing and damaged objects. on_progress: gets each part's size."""
+        request, problems = pb.VerifyRestorePointRequest(url=url, key=key), list[str]()
+        while True:
+            part = await self._ask(lambda stub, limit: stub.VerifyRestorePoint(request, timeout=limit), STORE_TIMEOUT_S)
+            problems += part.problems
+            on_progress(part.size_bytes)
+            if not part.HasField("position"):
+                return list(dict.fromkeys(problems))
+            request.position.CopyFrom(part.position)
+
+    async def restore(
+        self,
+        url: str = "",
+        *,
+        cluster_id: str = "",
+        at_ms: int | None = None,
+        topic: str = "",
+        new_name: str = "",
+        validate_only: bool = False,
+    ) -> pb.RestoreResponse:
+        """Fill an empty cluster, or restore one topic. Returns when the topics exist; see `backup_status`."""
+        request = pb.RestoreRequest(
+            url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic, new_name=new_name, validate_only=validate_only
+        )
+        return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
 
     async def acls(self, matching: pb.Acl | None = None) -> list[pb.Acl]:
         """Return all ACLs, or those that match a filter, whose empty fields match every value."""

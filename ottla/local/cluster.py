@@ -10,8 +10,10 @@ import grpc
 import grpc.aio
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from ottla.client.admin import Admin
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
+from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.local import processes
 from ottla.local.errors import LocalClusterError
 from ottla.local.layout import LocalNode, find_nodes, write_configs
@@ -123,6 +125,15 @@ class LocalCluster:
         except asyncio.CancelledError:
             self._end(started)
             raise
+
+    async def enable_backup(self) -> str:
+        """Give the running cluster a folder as its object store, unless it has one. Returns the store's URL."""
+        async with Admin(self.admin_access()) as admin:
+            if not (url := (await admin.backup_status()).url):
+                url = f"file://{self.folder.resolve()}/backup"
+                all_brokers = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+                await admin.alter_configs(all_brokers, set_={URL_KEY: url})
+        return url
 
     def start(self, node_id: int) -> int:
         """Start a node, and return its process id."""

@@ -4,6 +4,7 @@ DIR/node1.toml   configuration, for `ottla server --config`
 DIR/node1/       data
 DIR/node1.log    log
 DIR/node1.pid    process id and start time
+DIR/backup/      the object store of `ottla local up --backup`
 
 A secure cluster also has the files of `security_files`.
 """

@@ -396,12 +396,15 @@ class Topic(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     INTERNAL_FIELD_NUMBER: _builtins.int
     MAX_MESSAGE_BYTES_FIELD_NUMBER: _builtins.int
+    USES_OBJECT_STORE_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     topic_id: _builtins.str
     """A UUID in its usual text form."""
     internal: _builtins.bool
     max_message_bytes: _builtins.int
     """The maximum size of a compressed record batch; larger ones are rejected."""
+    uses_object_store: _builtins.bool
+    """Whether it is backed up or has remote records. DescribeLogDirs has the details."""
     @_builtins.property
     def partitions(self) -> _containers.RepeatedCompositeFieldContainer[Global___Partition]: ...
     @_builtins.property
@@ -420,10 +423,11 @@ class Topic(_message.Message):
         error: _common_pb2.Error | None = ...,
         internal: _builtins.bool = ...,
         max_message_bytes: _builtins.int = ...,
+        uses_object_store: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["configs", b"configs", "error", b"error", "internal", b"internal", "max_message_bytes", b"max_message_bytes", "name", b"name", "partitions", b"partitions", "topic_id", b"topic_id", "uses_object_store", b"uses_object_store"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1764,6 +1768,10 @@ class ReplicaLog(_message.Message):
     LOG_END_OFFSET_FIELD_NUMBER: _builtins.int
     OFFSET_LAG_FIELD_NUMBER: _builtins.int
     LEADS_FIELD_NUMBER: _builtins.int
+    LOCAL_START_OFFSET_FIELD_NUMBER: _builtins.int
+    REMOTE_BYTES_FIELD_NUMBER: _builtins.int
+    UPLOADED_OFFSET_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
     topic: _builtins.str
     partition: _builtins.int
     size_bytes: _builtins.int
@@ -1772,6 +1780,14 @@ class ReplicaLog(_message.Message):
     offset_lag: _builtins.int
     """The number of committed records that it lacks."""
     leads: _builtins.bool
+    local_start_offset: _builtins.int
+    """Earlier records are only in an object store, and do not count for size_bytes."""
+    remote_bytes: _builtins.int
+    """The size of its records in object stores, including those that are also local."""
+    uploaded_offset: _builtins.int
+    """Where the next upload begins."""
+    obstacle: _builtins.str
+    """From the leader: why it does not upload or free its disk. The details need ALTER on the cluster."""
     def __init__(
         self,
         *,
@@ -1782,10 +1798,14 @@ class ReplicaLog(_message.Message):
         log_end_offset: _builtins.int = ...,
         offset_lag: _builtins.int = ...,
         leads: _builtins.bool = ...,
+        local_start_offset: _builtins.int = ...,
+        remote_bytes: _builtins.int = ...,
+        uploaded_offset: _builtins.int = ...,
+        obstacle: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["leads", b"leads", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "offset_lag", b"offset_lag", "partition", b"partition", "size_bytes", b"size_bytes", "topic", b"topic"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["leads", b"leads", "local_start_offset", b"local_start_offset", "log_end_offset", b"log_end_offset", "log_start_offset", b"log_start_offset", "obstacle", b"obstacle", "offset_lag", b"offset_lag", "partition", b"partition", "remote_bytes", b"remote_bytes", "size_bytes", b"size_bytes", "topic", b"topic", "uploaded_offset", b"uploaded_offset"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3112,3 +3132,372 @@ class DescribeGroupPositionsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeGroupPositionsResponse: _TypeAlias = DescribeGroupPositionsResponse  # noqa: Y015
+
+@_typing.final
+class RestorePoint(_message.Message):
+    """A consistent state of a cluster in an object store."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    TIME_MS_FIELD_NUMBER: _builtins.int
+    TOPICS_FIELD_NUMBER: _builtins.int
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    key: _builtins.str
+    """Of its object, relative to the store's URL."""
+    cluster_id: _builtins.str
+    time_ms: _builtins.int
+    """It has all records that were committed before this time."""
+    topics: _builtins.int
+    partitions: _builtins.int
+    size_bytes: _builtins.int
+    def __init__(
+        self,
+        *,
+        key: _builtins.str = ...,
+        cluster_id: _builtins.str = ...,
+        time_ms: _builtins.int = ...,
+        topics: _builtins.int = ...,
+        partitions: _builtins.int = ...,
+        size_bytes: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "key", b"key", "partitions", b"partitions", "size_bytes", b"size_bytes", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestorePoint: _TypeAlias = RestorePoint  # noqa: Y015
+
+@_typing.final
+class DescribeBackupRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeBackupRequest: _TypeAlias = DescribeBackupRequest  # noqa: Y015
+
+@_typing.final
+class DescribeBackupResponse(_message.Message):
+    """Only a client with ALTER on the cluster gets url, sources and problems."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ENABLED_FIELD_NUMBER: _builtins.int
+    URL_FIELD_NUMBER: _builtins.int
+    INTERVAL_MS_FIELD_NUMBER: _builtins.int
+    RESTORE_POINT_MS_FIELD_NUMBER: _builtins.int
+    OVERDUE_FIELD_NUMBER: _builtins.int
+    REMOTE_BYTES_FIELD_NUMBER: _builtins.int
+    DEPENDS_ON_SOURCE_FIELD_NUMBER: _builtins.int
+    SOURCES_FIELD_NUMBER: _builtins.int
+    SOURCE_BYTES_FIELD_NUMBER: _builtins.int
+    DOWNLOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
+    STALE_FIELD_NUMBER: _builtins.int
+    enabled: _builtins.bool
+    """Whether the cluster has an object store."""
+    url: _builtins.str
+    interval_ms: _builtins.int
+    restore_point_ms: _builtins.int
+    """The time of the newest restore point; 0 if there is none."""
+    overdue: _builtins.bool
+    """Whether that is more than three intervals, and at least a minute, ago."""
+    remote_bytes: _builtins.int
+    """The size of the topics' records in the cluster's store."""
+    depends_on_source: _builtins.bool
+    """Whether partitions or the newest restore point need the source of a restore, or the cluster's previous store."""
+    source_bytes: _builtins.int
+    """What is left to copy from there."""
+    downloading_partitions: _builtins.int
+    """Restored partitions that do not serve yet."""
+    stale: _builtins.bool
+    """The node could not confirm with the controller that this is up to date."""
+    @_builtins.property
+    def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """What fails on the live nodes; a few sentences for each."""
+
+    def __init__(
+        self,
+        *,
+        enabled: _builtins.bool = ...,
+        url: _builtins.str = ...,
+        interval_ms: _builtins.int = ...,
+        restore_point_ms: _builtins.int = ...,
+        overdue: _builtins.bool = ...,
+        remote_bytes: _builtins.int = ...,
+        depends_on_source: _builtins.bool = ...,
+        sources: _abc.Iterable[_builtins.str] | None = ...,
+        source_bytes: _builtins.int = ...,
+        downloading_partitions: _builtins.int = ...,
+        problems: _abc.Iterable[_builtins.str] | None = ...,
+        stale: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DescribeBackupResponse: _TypeAlias = DescribeBackupResponse  # noqa: Y015
+
+@_typing.final
+class ListRestorePointsRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    AT_MS_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """Empty: the cluster's own store."""
+    cluster_id: _builtins.str
+    """Empty: all clusters that use the store."""
+    at_ms: _builtins.int
+    """Leaves out later restore points."""
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        cluster_id: _builtins.str = ...,
+        at_ms: _builtins.int | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
+    _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__at_ms) -> _WhichOneofReturnType__at_ms | None: ...
+
+Global___ListRestorePointsRequest: _TypeAlias = ListRestorePointsRequest  # noqa: Y015
+
+@_typing.final
+class ListRestorePointsResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESTORE_POINTS_FIELD_NUMBER: _builtins.int
+    OMITTED_FIELD_NUMBER: _builtins.int
+    omitted: _builtins.int
+    """The number of older ones."""
+    @_builtins.property
+    def restore_points(self) -> _containers.RepeatedCompositeFieldContainer[Global___RestorePoint]:
+        """The newest 10,000, oldest first."""
+
+    def __init__(
+        self,
+        *,
+        restore_points: _abc.Iterable[Global___RestorePoint] | None = ...,
+        omitted: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["omitted", b"omitted", "restore_points", b"restore_points"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ListRestorePointsResponse: _TypeAlias = ListRestorePointsResponse  # noqa: Y015
+
+@_typing.final
+class CreateRestorePointRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CreateRestorePointRequest: _TypeAlias = CreateRestorePointRequest  # noqa: Y015
+
+@_typing.final
+class CreateRestorePointResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESTORE_POINT_FIELD_NUMBER: _builtins.int
+    ERROR_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def restore_point(self) -> Global___RestorePoint: ...
+    @_builtins.property
+    def error(self) -> _common_pb2.Error:
+        """Why the last attempt has failed. Another node would not do better."""
+
+    def __init__(
+        self,
+        *,
+        restore_point: Global___RestorePoint | None = ...,
+        error: _common_pb2.Error | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "restore_point", b"restore_point"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["error", b"error", "restore_point", b"restore_point"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CreateRestorePointResponse: _TypeAlias = CreateRestorePointResponse  # noqa: Y015
+
+@_typing.final
+class VerificationPosition(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PARTITIONS_FIELD_NUMBER: _builtins.int
+    OFFSET_FIELD_NUMBER: _builtins.int
+    partitions: _builtins.int
+    """The number of partitions that are checked."""
+    offset: _builtins.int
+    def __init__(
+        self,
+        *,
+        partitions: _builtins.int = ...,
+        offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["offset", b"offset", "partitions", b"partitions"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerificationPosition: _TypeAlias = VerificationPosition  # noqa: Y015
+
+@_typing.final
+class VerifyRestorePointRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    KEY_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """Empty: the cluster's own store."""
+    key: _builtins.str
+    @_builtins.property
+    def position(self) -> Global___VerificationPosition:
+        """From the previous response; absent at the beginning."""
+
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        key: _builtins.str = ...,
+        position: Global___VerificationPosition | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "position", b"position", "url", b"url"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyRestorePointRequest: _TypeAlias = VerifyRestorePointRequest  # noqa: Y015
+
+@_typing.final
+class VerifyRestorePointResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    PROBLEMS_FIELD_NUMBER: _builtins.int
+    POSITION_FIELD_NUMBER: _builtins.int
+    size_bytes: _builtins.int
+    """The size of the intact records in this part."""
+    @_builtins.property
+    def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The missing and damaged objects."""
+
+    @_builtins.property
+    def position(self) -> Global___VerificationPosition:
+        """Absent at the end."""
+
+    def __init__(
+        self,
+        *,
+        size_bytes: _builtins.int = ...,
+        problems: _abc.Iterable[_builtins.str] | None = ...,
+        position: Global___VerificationPosition | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["position", b"position"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["position", b"position", "problems", b"problems", "size_bytes", b"size_bytes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___VerifyRestorePointResponse: _TypeAlias = VerifyRestorePointResponse  # noqa: Y015
+
+@_typing.final
+class RestoreRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    URL_FIELD_NUMBER: _builtins.int
+    CLUSTER_ID_FIELD_NUMBER: _builtins.int
+    AT_MS_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
+    VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    url: _builtins.str
+    """Empty: the cluster's own store."""
+    cluster_id: _builtins.str
+    """Of the source. Needed if several clusters use the store."""
+    at_ms: _builtins.int
+    """Selects the newest restore point that is not later."""
+    topic: _builtins.str
+    """Empty: everything, into an empty cluster."""
+    new_name: _builtins.str
+    """Empty: the topic keeps its name."""
+    validate_only: _builtins.bool
+    def __init__(
+        self,
+        *,
+        url: _builtins.str = ...,
+        cluster_id: _builtins.str = ...,
+        at_ms: _builtins.int | None = ...,
+        topic: _builtins.str = ...,
+        new_name: _builtins.str = ...,
+        validate_only: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "new_name", b"new_name", "topic", b"topic", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
+    _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__at_ms) -> _WhichOneofReturnType__at_ms | None: ...
+
+Global___RestoreRequest: _TypeAlias = RestoreRequest  # noqa: Y015
+
+@_typing.final
+class RestoreResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RESTORE_POINT_FIELD_NUMBER: _builtins.int
+    NOTES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def restore_point(self) -> Global___RestorePoint:
+        """For one topic, the counts are its own."""
+
+    @_builtins.property
+    def notes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """How the result differs from the source."""
+
+    def __init__(
+        self,
+        *,
+        restore_point: Global___RestorePoint | None = ...,
+        notes: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["restore_point", b"restore_point"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["notes", b"notes", "restore_point", b"restore_point"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___RestoreResponse: _TypeAlias = RestoreResponse  # noqa: Y015

@@ -186,6 +186,31 @@ class AdminServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.FromString,
                 _registered_method=True)
+        self.DescribeBackup = channel.unary_unary(
+                '/ottla.v1.AdminService/DescribeBackup',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeBackupRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeBackupResponse.FromString,
+                _registered_method=True)
+        self.ListRestorePoints = channel.unary_unary(
+                '/ottla.v1.AdminService/ListRestorePoints',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.ListRestorePointsRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.ListRestorePointsResponse.FromString,
+                _registered_method=True)
+        self.CreateRestorePoint = channel.unary_unary(
+                '/ottla.v1.AdminService/CreateRestorePoint',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.CreateRestorePointRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.CreateRestorePointResponse.FromString,
+                _registered_method=True)
+        self.VerifyRestorePoint = channel.unary_unary(
+                '/ottla.v1.AdminService/VerifyRestorePoint',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.VerifyRestorePointRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.VerifyRestorePointResponse.FromString,
+                _registered_method=True)
+        self.Restore = channel.unary_unary(
+                '/ottla.v1.AdminService/Restore',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.RestoreRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.RestoreResponse.FromString,
+                _registered_method=True)
         self.DescribeAcls = channel.unary_unary(
                 '/ottla.v1.AdminService/DescribeAcls',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeAclsRequest.SerializeToString,
@@ -411,6 +436,39 @@ class AdminServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def DescribeBackup(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ListRestorePoints(self, request, context):
+        """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def CreateRestorePoint(self, request, context):
+        """Tries until shortly before the call's deadline.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def VerifyRestorePoint(self, request, context):
+        """Reads records back for about a second. Repeat the call, at any node, while the response has a position.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Restore(self, request, context):
+        """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DescribeAcls(self, request, context):
         """These four fail with SECURITY_DISABLED on a node without an authorizer.
         """
@@ -601,6 +659,31 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DescribeGroupPositions,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.SerializeToString,
+            ),
+            'DescribeBackup': grpc.unary_unary_rpc_method_handler(
+                    servicer.DescribeBackup,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.DescribeBackupRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.DescribeBackupResponse.SerializeToString,
+            ),
+            'ListRestorePoints': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListRestorePoints,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.ListRestorePointsRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.ListRestorePointsResponse.SerializeToString,
+            ),
+            'CreateRestorePoint': grpc.unary_unary_rpc_method_handler(
+                    servicer.CreateRestorePoint,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.CreateRestorePointRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.CreateRestorePointResponse.SerializeToString,
+            ),
+            'VerifyRestorePoint': grpc.unary_unary_rpc_method_handler(
+                    servicer.VerifyRestorePoint,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.VerifyRestorePointRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.VerifyRestorePointResponse.SerializeToString,
+            ),
+            'Restore': grpc.unary_unary_rpc_method_handler(
+                    servicer.Restore,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.RestoreRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.RestoreResponse.SerializeToString,
             ),
             'DescribeAcls': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeAcls,
@@ -1445,6 +1528,141 @@ class AdminService(object):
             '/ottla.v1.AdminService/DescribeGroupPositions',
             ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.DescribeGroupPositionsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def DescribeBackup(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/DescribeBackup',
+            ottla_dot_v1_dot_admin__pb2.DescribeBackupRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.DescribeBackupResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ListRestorePoints(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/ListRestorePoints',
+            ottla_dot_v1_dot_admin__pb2.ListRestorePointsRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.ListRestorePointsResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def CreateRestorePoint(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/CreateRestorePoint',
+            ottla_dot_v1_dot_admin__pb2.CreateRestorePointRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.CreateRestorePointResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def VerifyRestorePoint(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/VerifyRestorePoint',
+            ottla_dot_v1_dot_admin__pb2.VerifyRestorePointRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.VerifyRestorePointResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Restore(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/Restore',
+            ottla_dot_v1_dot_admin__pb2.RestoreRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.RestoreResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -73,6 +73,14 @@ class AdminServiceStub:
     """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
     DescribeGroupPositions: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]
     """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
+    DescribeBackup: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeBackupRequest, _admin_pb2.DescribeBackupResponse]
+    ListRestorePoints: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ListRestorePointsRequest, _admin_pb2.ListRestorePointsResponse]
+    CreateRestorePoint: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateRestorePointRequest, _admin_pb2.CreateRestorePointResponse]
+    """Tries until shortly before the call's deadline."""
+    VerifyRestorePoint: _grpc.UnaryUnaryMultiCallable[_admin_pb2.VerifyRestorePointRequest, _admin_pb2.VerifyRestorePointResponse]
+    """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+    Restore: _grpc.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]
+    """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]
@@ -127,6 +135,14 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Call the partition's leader. It fails with INVALID_TXN_STATE unless the transaction hangs."""
     DescribeGroupPositions: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeGroupPositionsRequest, _admin_pb2.DescribeGroupPositionsResponse]  # type: ignore[assignment]
     """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
+    DescribeBackup: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeBackupRequest, _admin_pb2.DescribeBackupResponse]  # type: ignore[assignment]
+    ListRestorePoints: _aio.UnaryUnaryMultiCallable[_admin_pb2.ListRestorePointsRequest, _admin_pb2.ListRestorePointsResponse]  # type: ignore[assignment]
+    CreateRestorePoint: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateRestorePointRequest, _admin_pb2.CreateRestorePointResponse]  # type: ignore[assignment]
+    """Tries until shortly before the call's deadline."""
+    VerifyRestorePoint: _aio.UnaryUnaryMultiCallable[_admin_pb2.VerifyRestorePointRequest, _admin_pb2.VerifyRestorePointResponse]  # type: ignore[assignment]
+    """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+    Restore: _aio.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]  # type: ignore[assignment]
+    """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]  # type: ignore[assignment]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]  # type: ignore[assignment]
@@ -358,6 +374,44 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DescribeGroupPositionsResponse, _abc.Awaitable[_admin_pb2.DescribeGroupPositionsResponse]]:
         """Tells what follows a group's offsets. Call the leaders and the group's coordinator: each answers what it knows."""
+
+    @_abc_1.abstractmethod
+    def DescribeBackup(
+        self,
+        request: _admin_pb2.DescribeBackupRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.DescribeBackupResponse, _abc.Awaitable[_admin_pb2.DescribeBackupResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def ListRestorePoints(
+        self,
+        request: _admin_pb2.ListRestorePointsRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ListRestorePointsResponse, _abc.Awaitable[_admin_pb2.ListRestorePointsResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def CreateRestorePoint(
+        self,
+        request: _admin_pb2.CreateRestorePointRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.CreateRestorePointResponse, _abc.Awaitable[_admin_pb2.CreateRestorePointResponse]]:
+        """Tries until shortly before the call's deadline."""
+
+    @_abc_1.abstractmethod
+    def VerifyRestorePoint(
+        self,
+        request: _admin_pb2.VerifyRestorePointRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.VerifyRestorePointResponse, _abc.Awaitable[_admin_pb2.VerifyRestorePointResponse]]:
+        """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
+
+    @_abc_1.abstractmethod
+    def Restore(
+        self,
+        request: _admin_pb2.RestoreRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.RestoreResponse, _abc.Awaitable[_admin_pb2.RestoreResponse]]:
+        """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
 
     @_abc_1.abstractmethod
     def DescribeAcls(

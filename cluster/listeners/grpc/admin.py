@@ -2,9 +2,10 @@
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
+from ottla.cluster.listeners.grpc.backups import BackupServices, GrpcBackups
 from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
-from ottla.cluster.listeners.grpc.transaction_admin import GrpcTransactionAdmin, TransactionServices
+from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -16,6 +17,7 @@ from ottla.cluster.services.log_dirs import LogDirService, offset_lag
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import replies, requests
+from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.storage.stray_logs import StrayLog
@@ -23,7 +25,7 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
 
 
-class GrpcAdmin(GrpcTransactionAdmin):
+class GrpcAdmin(GrpcBackups):
     """Serves AdminService on one listener."""
 
     def __init__(
@@ -38,9 +40,11 @@ class GrpcAdmin(GrpcTransactionAdmin):
         acls: AclService,
         users: ScramUserService,
         transactions: TransactionServices,
+        backups: BackupServices,
     ) -> None:
         super().__init__(listener, admin, quotas, acls, users)
         self._transactions = transactions
+        self._backups = backups
         self._log_dir = log_dir
         self._node_id = node_id
         self._quorum = quorum
@@ -78,6 +82,8 @@ class GrpcAdmin(GrpcTransactionAdmin):
         for topic in topics:
             if not topic.HasField("error"):
                 topic.max_message_bytes = self._admin.max_message_bytes(topic.name)
+                topic_id = image.topics_by_name[topic.name].topic_id
+                topic.uses_object_store = bool(store_url(image)) or topic_id in image.remote_logs
         return pb.GetMetadataResponse(
             cluster_id=image.cluster_id,
             controller_id=self._quorum.leader_id(),
@@ -169,17 +175,21 @@ class GrpcAdmin(GrpcTransactionAdmin):
                 )
         return response
 
-    async def DescribeLogDirs(
-        self, request: pb.DescribeLogDirsRequest, _context: Context
-    ) -> pb.DescribeLogDirsResponse:
+    async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, context: Context) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
         found = self._log_dir.replicas(frozenset(request.topics) or None)
+        may_see_stores = self._may_see_stores(context)
+
+        def describe(partition: Partition) -> pb.ReplicaLog:
+            obstacle = self._backups.storage.obstacle(partition)
+            return _replica_log(partition, obstacle if may_see_stores else obstacle.partition(":")[0])
+
         return pb.DescribeLogDirsResponse(
             node_id=self._node_id,
             log_dir=self._log_dir.path,
             total_bytes=self._log_dir.total_bytes,
             usable_bytes=self._log_dir.usable_bytes,
-            replicas=await map_in_pieces(found, _replica_log),
+            replicas=await map_in_pieces(found, describe),
             stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
         )
 
@@ -301,7 +311,7 @@ def _reassignment(wanted: pb.Reassignment) -> requests.Reassignment:
     return requests.Reassignment(topic=wanted.topic, partition=wanted.partition, replicas=tuple(wanted.replicas))
 
 
-def _replica_log(found: Partition) -> pb.ReplicaLog:
+def _replica_log(found: Partition, obstacle: str) -> pb.ReplicaLog:
     return pb.ReplicaLog(
         topic=found.topic,
         partition=found.identity.partition,
@@ -310,6 +320,10 @@ def _replica_log(found: Partition) -> pb.ReplicaLog:
         log_end_offset=found.log.log_end_offset,
         offset_lag=offset_lag(found),
         leads=isinstance(found.role, LeaderState),
+        local_start_offset=max(found.start_offset, found.log.log_start_offset),
+        remote_bytes=found.remote.size_bytes,
+        uploaded_offset=found.uploaded_offset,
+        obstacle=obstacle,
     )
 
 

@@ -33,6 +33,7 @@ class AuditKind(StrEnum):
     CERTIFICATES_LOADED = "certificates_loaded"
     CERTIFICATES_REFUSED = "certificates_refused"
     RECOVERY = "recovery"
+    RESTORE = "restore"
     LAB_ACTION = "lab_action"
     DROPPED = "dropped"
 

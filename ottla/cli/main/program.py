@@ -36,6 +36,8 @@ from ottla.cli import (
     trim,
     unregister,
 )
+from ottla.cli.backup import commands as backup
+from ottla.cli.backup.restore import restore
 from ottla.cli.chaos import commands as chaos
 from ottla.cli.console import commands as console
 from ottla.cli.handlers import dead_letters, retries
@@ -121,6 +123,8 @@ for name, tool in kafka.TOOLS.items():
 app.add_typer(cluster.cluster_app, name="cluster")
 cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")
+app.add_typer(backup.app, name="backup")
+app.command()(restore)
 app.add_typer(stray_logs.app, name="stray-logs")
 acls.app.command("recover")(recovery.recover_acls)
 users.app.command("recover")(recovery.recover_user)

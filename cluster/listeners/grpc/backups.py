@@ -1,0 +1,149 @@
+"""AdminService: backups and restores."""
+
+from typing import NamedTuple
+
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
+from ottla.cluster.listeners.grpc.configs import Context
+from ottla.cluster.listeners.grpc.errors import abort, or_abort, to_proto
+from ottla.cluster.listeners.grpc.transaction_admin import GrpcTransactionAdmin
+from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.object_storage.messages import Restore
+from ottla.cluster.object_storage.service import ObjectStorageService
+from ottla.cluster.security.audit.changes import UNCONFIRMED
+from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.cluster.security.authorization.authorizer import Authorizer
+from ottla.cluster.security.authorization.request_access import THE_CLUSTER
+from ottla.cluster.security.authorization.requirements import STORE_CHANGE
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.v1 import admin_pb2 as pb
+
+DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S = 60.0, 3600.0
+NAME_LENGTH_MAX = 249
+"""Errors repeat names, and must fit into a call's trailers."""
+
+
+class BackupServices(NamedTuple):
+    """What the methods for backups need."""
+
+    storage: ObjectStorageService
+    authorizer: Authorizer
+
+
+class GrpcBackups(GrpcTransactionAdmin):
+    """The methods of `GrpcAdmin` for backups."""
+
+    _backups: BackupServices
+
+    async def DescribeBackup(self, _request: pb.DescribeBackupRequest, context: Context) -> pb.DescribeBackupResponse:
+        """Return the state of the backup. Unless it is stale, it includes every restore that has been answered."""
+        is_current = await self._admin.catch_up()
+        status = await self._backups.storage.status()
+        response = pb.DescribeBackupResponse(
+            enabled=bool(status.url),
+            interval_ms=status.interval_ms,
+            restore_point_ms=status.restore_point_ms,
+            overdue=self._backups.storage.restore_point_age().is_overdue,
+            remote_bytes=status.remote_bytes,
+            depends_on_source=bool(status.sources),
+            source_bytes=status.source_bytes,
+            downloading_partitions=status.downloading_partitions,
+            stale=not is_current,
+        )
+        if self._may_see_stores(context):
+            response.url = status.url
+            response.sources.extend(status.sources)
+            response.problems.extend(await self._backups.storage.problems())
+        return response
+
+    async def ListRestorePoints(
+        self, request: pb.ListRestorePointsRequest, context: Context
+    ) -> pb.ListRestorePointsResponse:
+        """List the newest restore points in a store."""
+        url = await self._checked_url(context, request.url)
+        stored = await or_abort(self._backups.storage.runtime.catalog.restore_points(url), context)
+        points = [
+            point
+            async for point in in_slices(stored)
+            if request.cluster_id in ("", point.cluster_id)
+            and (not request.HasField("at_ms") or point.time_ms <= request.at_ms)
+        ]
+        newest = [_restore_point(point) async for point in in_slices(points[-ENTRIES_MAX:])]
+        return pb.ListRestorePointsResponse(restore_points=newest, omitted=len(points) - len(newest))
+
+    async def CreateRestorePoint(
+        self, _request: pb.CreateRestorePointRequest, context: Context
+    ) -> pb.CreateRestorePointResponse:
+        """Write a restore point now."""
+        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.catch_up()
+        try:
+            point = await self._backups.storage.create_restore_point(_timeout_s(context))
+        except OttlaError as error:
+            return pb.CreateRestorePointResponse(error=to_proto(error))
+        return pb.CreateRestorePointResponse(restore_point=_restore_point(point))
+
+    async def VerifyRestorePoint(
+        self, request: pb.VerifyRestorePointRequest, context: Context
+    ) -> pb.VerifyRestorePointResponse:
+        """Read the next part of a restore point back."""
+        url = await self._checked_url(context, request.url, request.key)
+        position = request.position.partitions, request.position.offset
+        part = await or_abort(self._backups.storage.runtime.verifier.verify(url, request.key, position), context)
+        response = pb.VerifyRestorePointResponse(size_bytes=part.size_bytes, problems=part.problems)
+        if part.position is not None:
+            response.position.partitions, response.position.offset = part.position
+        return response
+
+    async def Restore(self, request: pb.RestoreRequest, context: Context) -> pb.RestoreResponse:
+        """Restore the metadata of a cluster or of one topic."""
+        topic, new_name, storage = request.topic, request.new_name, self._backups.storage
+        url = await self._checked_url(context, request.url, request.cluster_id, topic, new_name)
+        at_ms = request.at_ms if request.HasField("at_ms") else None
+        restore = Restore(request.url, request.cluster_id, at_ms, topic, new_name, request.validate_only)
+        caller, resource = self._caller(context), f"topic:{new_name or topic}" if topic else "cluster:"
+        origin = f"{topic or 'everything'} from {url}"
+        # A restore that fails or is cancelled may have been carried out in part.
+        detail = UNCONFIRMED + origin
+        try:
+            reply = await or_abort(storage.restore(restore, _timeout_s(context)), context)
+            assert reply.restore_point is not None
+            detail = f"{origin}/{reply.restore_point.key}"
+        finally:
+            if not request.validate_only:
+                event = AuditEvent.of_caller(AuditKind.RESTORE, caller, resource=resource, detail=detail)
+                storage.on_audit_event.run(event)
+        await self._admin.catch_up()
+        return pb.RestoreResponse(restore_point=_restore_point(reply.restore_point), notes=reply.notes)
+
+    async def _checked_url(self, context: Context, url: str, *names: str) -> str:
+        """Return the store of a request. End the call if the request is invalid or the caller's right is in doubt."""
+        if (length := max(map(len, names), default=0)) > NAME_LENGTH_MAX:
+            reason = f"a name in the request has {length} characters: the maximum is {NAME_LENGTH_MAX}"
+            await abort(context, InvalidRequestError(reason))
+        try:
+            await self._admin.confirm_acls()
+            return self._backups.storage.runtime.catalog.checked_url(url)
+        except OttlaError as error:
+            await abort(context, error)
+
+    def _may_see_stores(self, context: Context) -> bool:
+        """Return whether the caller may see URLs, and errors that name objects and topics."""
+        return self._backups.authorizer.allows(self._caller(context), STORE_CHANGE, *THE_CLUSTER)
+
+
+def _timeout_s(context: Context) -> float:
+    """Stay below the caller's timeout, so that it still receives the reason for a failure."""
+    return min(0.9 * (context.time_remaining() or DEFAULT_TIMEOUT_S), LONGEST_TIMEOUT_S)
+
+
+def _restore_point(point: RestorePoint) -> pb.RestorePoint:
+    return pb.RestorePoint(
+        key=point.key,
+        cluster_id=point.cluster_id,
+        time_ms=point.time_ms,
+        topics=point.topics,
+        partitions=point.partitions,
+        size_bytes=point.size_bytes,
+    )

@@ -1,0 +1,168 @@
+"""`ottla backup`: shows, creates and verifies restore points."""
+
+from collections.abc import Awaitable, Callable, Iterator
+from typing import TYPE_CHECKING, Annotated, TypeVar
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.backup import output
+from ottla.cli.records import milliseconds
+from ottla.cli.terminal import as_line, echo
+from ottla.cli.topic_sizes import human
+from ottla.v1 import admin_pb2 as pb
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+T = TypeVar("T")
+
+app = typer.Typer(
+    no_args_is_help=True,
+    help="Show, create and verify restore points. A cluster with the setting remote.storage.url writes them by itself.",
+)
+
+Source = Annotated[
+    str,
+    typer.Option(
+        "--from",
+        metavar="URL",
+        help="The object store, such as s3://BUCKET/PREFIX or file:///FOLDER. The nodes read it, with their own "
+        "credentials. Default: the cluster's remote.storage.url.",
+    ),
+]
+At = Annotated[
+    int | None,
+    typer.Option(
+        "--at",
+        metavar="TIME",
+        parser=lambda text: min(milliseconds(text, "--at"), 2**63 - 1),
+        help="Ignore restore points after this time, such as 2026-11-23T12:00:00 (local time) or one from the list.",
+    ),
+]
+ClusterId = Annotated[
+    str, typer.Option(metavar="ID", help="The cluster that has written the backup, if several use the store.")
+]
+
+
+async def with_admin(bootstrap: str, work: Callable[["Admin"], Awaitable[T]]) -> T:
+    """Return the result of some requests to a cluster."""
+    from ottla.client.admin import Admin
+
+    async with Admin(bootstrap) as admin:
+        return await work(admin)
+
+
+@app.command(name="status")
+def show_status(
+    wait: Annotated[bool, typer.Option("--wait", help="First wait for the end of a restore.")] = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Show the last restore point, what is left of a restore, and what fails.
+
+    Exit code 1 if the cluster has no object store, a restore point is overdue, or a node reports a problem.
+    """
+    status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
+    if wait:
+        status = common.run(with_admin(bootstrap, lambda admin: output.follow_restore(admin, json=json)))
+    common.report(json, output.status_json(status), *_status_lines(status))
+    problems = list(status.problems)
+    if status.stale:
+        problems.append("the controller does not respond, so this may be outdated")
+    if status.overdue:
+        problems.append("a restore point is overdue")
+    if not status.enabled:
+        problems.append("this cluster has no backup: set remote.storage.url (docs/backup.md)")
+    _fail_for(problems)
+
+
+def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
+    if status.enabled:
+        last = output.exact_time(status.restore_point_ms) if status.restore_point_ms else "none yet"
+        yield f"Object store: {status.url or 'hidden, like its problems, without ALTER on the cluster'}"
+        yield f"Last restore point: {last} (one every {status.interval_ms / 1000:g} s)"
+        yield f"Uploaded records: {human(status.remote_bytes)}"
+    if status.downloading_partitions:
+        yield f"Restored partitions that do not serve yet: {status.downloading_partitions}"
+    if status.depends_on_source:
+        yield output.dependence_text(status)
+
+
+def _fail_for(problems: list[str]) -> None:
+    for problem in problems:
+        echo(as_line(f"ottla: {problem}"), err=True)
+    if problems:
+        raise typer.Exit(1)
+
+
+@app.command(name="list")
+def list_(
+    url: Source = "",
+    at_ms: At = None,
+    cluster_id: ClusterId = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """List the restore points in an object store, oldest first. They share most of their records."""
+    reply = common.ask(
+        with_admin(bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms))
+    )
+    if json:
+        common.print_json([output.point_json(point) for point in reply.restore_points])
+    else:
+        rows = [
+            (
+                output.exact_time(point.time_ms),
+                point.cluster_id,
+                point.topics,
+                point.partitions,
+                human(point.size_bytes),
+            )
+            for point in reply.restore_points
+        ]
+        common.print_lines(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE"], rows)
+    if reply.omitted:
+        echo(f"ottla: {reply.omitted} older restore points are not shown: use --at", err=True)
+
+
+@app.command()
+def create(
+    timeout: Annotated[str, typer.Option(metavar="DURATION", help="How long the uploads may take.")] = "1m",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Write a restore point now, for example before a risky change."""
+    timeout_s = common.duration_s(timeout)
+    with common.waiting("uploading"):
+        point = common.run(with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
+    common.report(json, output.point_json(point), f"created {output.point_text(point)}")
+
+
+@app.command()
+def verify(
+    url: Source = "",
+    at_ms: At = None,
+    cluster_id: ClusterId = "",
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Let a node read all records of the newest restore point back, and compare their checksums.
+
+    Exit code 1 if an object is missing or damaged.
+    """
+
+    async def work(admin: "Admin") -> tuple[pb.RestorePoint, list[str]]:
+        source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
+        points = (await admin.restore_points(url, cluster_id=source_id, at_ms=at_ms)).restore_points
+        if not points:
+            common.fail("there is no such restore point: check --from, --at and --cluster-id")
+        if len(clusters := sorted({point.cluster_id for point in points})) > 1:
+            common.fail(f"several clusters have backups there: choose one with --cluster-id: {', '.join(clusters)}")
+        with common.progress_bar("verifying", points[-1].size_bytes) as advance:
+            return points[-1], await admin.verify_restore_point(points[-1].key, url, on_progress=advance)
+
+    point, problems = common.run(with_admin(bootstrap, work))
+    facts = {"restore_point": output.point_json(point), "problems": problems}
+    common.report(json, facts, f"{output.point_text(point)} is {'damaged' if problems else 'intact'}")
+    _fail_for(problems)

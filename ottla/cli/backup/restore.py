@@ -1,0 +1,83 @@
+"""`ottla restore`: fills an empty cluster from a backup, or brings one topic back."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.backup import output
+from ottla.cli.backup.commands import At, ClusterId, Source, with_admin
+from ottla.cli.terminal import as_line, echo
+from ottla.client.errors import BrokerError
+from ottla.errors import ErrorCode
+
+if TYPE_CHECKING:
+    from ottla.client.admin import Admin
+
+PROGRESS_HINT = "`ottla backup status --wait` shows its progress"
+
+
+def restore(
+    url: Source = "",
+    at_ms: At = None,
+    cluster_id: ClusterId = "",
+    topic: Annotated[
+        str | None, typer.Option(metavar="NAME", help="Only this topic, from the newest restore point that has it.")
+    ] = None,
+    new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="Another name for the restored topic.")] = "",
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")
+    ] = False,
+    no_wait: Annotated[bool, typer.Option("--no-wait", help="Return when the topics exist.")] = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Fill an empty cluster from a backup, or bring one topic back into a running cluster.
+
+    Records keep their offsets, and the source is only read. The command says when the cluster serves, and waits until
+    it no longer depends on the source. After an interruption, run it again.
+
+    Examples: ottla restore --from s3://backups/prod; ottla restore --topic orders --as orders-old --at 2026-11-23T12:00
+    """
+    if not topic and (new_name or topic is not None):
+        raise typer.BadParameter("give the name of the topic to restore", param_hint="--topic")
+
+    async def work(admin: "Admin") -> None:
+        try:
+            with common.waiting("reading the restore point"):
+                reply = await admin.restore(
+                    url, cluster_id=cluster_id, at_ms=at_ms, topic=topic or "", new_name=new_name, validate_only=dry_run
+                )
+        except BrokerError as error:
+            if topic and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
+                common.fail(f"{error}. If an interrupted restore has created it, that continues: {PROGRESS_HINT}")
+            raise
+        point = reply.restore_point
+        notes = [*reply.notes, *_consequences(output.exact_time(point.time_ms), is_topic=bool(topic))]
+        facts = {"restore_point": output.point_json(point), "dry_run": dry_run, "notes": notes, "status": None}
+        if not json:
+            action = (
+                f"{'Would restore' if dry_run else 'Restoring'} {new_name or topic or f'cluster {point.cluster_id}'}"
+            )
+            echo(f"{action} from {output.point_text(point)}.")
+            for note in notes:
+                echo(as_line(f"- {note}"))
+        if dry_run or no_wait:
+            common.report(json, facts, "Nothing was changed." if dry_run else f"The restore runs: {PROGRESS_HINT}.")
+            return
+        status = await output.follow_restore(admin, json=json)
+        common.report(json, facts | {"status": output.status_json(status)}, output.dependence_text(status))
+
+    common.run(with_admin(bootstrap, work))
+
+
+def _consequences(time: str, *, is_topic: bool) -> Iterator[str]:
+    yield f"Not restored: what was written after {time}, and transactions that were open then."
+    yield "New records get the offsets of those records again. Correct offsets that applications store themselves."
+    yield "The retention time of the restored records counts from now."
+    if is_topic:
+        yield "Group offsets are not restored with one topic. Set them, then restart its producers and consumers."
+    else:
+        yield "Groups continue at their offsets of that time, so they may process records again."
+        yield "Restart all producers, consumers and handlers. Transactional ids are not restored: they register anew."
