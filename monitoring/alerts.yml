@@ -126,6 +126,21 @@ groups:
         annotations:
           summary: "{{ $labels.handler }} has given up records: `ottla dead-letters list {{ $labels.group }}` says why"
 
+      # A disconnected node does not learn of new restore points, hence `min`.
+      - alert: OttlaBackupIsOld
+        expr: min(ottla_backup_age_seconds) > clamp_min(3 * max(ottla_backup_interval_seconds), 60)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has written no restore point for {{ $value | humanizeDuration }}: `ottla backup status` says why"
+
+      - alert: OttlaObjectStoreFails
+        expr: increase(ottla_object_store_failed_requests_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to the object store keep failing: its log says why"
+
       - alert: OttlaNodeIsSlow
         expr: histogram_quantile(0.9, sum by (instance, node, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25
         for: 5m

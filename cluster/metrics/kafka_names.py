@@ -11,6 +11,7 @@ from ottla.clock import wall_ms
 from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.audit_names import audit_families
+from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
@@ -51,6 +52,7 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
         *_process(facts),
         *tls_families(facts.tls, wall_ms() / 1000),
         *audit_families(facts.audit),
+        *backup_families(facts.backup),
         *_brokers_share(facts, spelling),
         *_transactions(facts),
         *_cluster(facts),

@@ -38,6 +38,16 @@ class TransactionCounts(NamedTuple):
     timeouts: int = 0
 
 
+class BackupFacts(NamedTuple):
+    """See `RestorePointAge` and `BackupStatus`. interval_ms: 0 without an object store."""
+
+    age_ms: int = 0
+    interval_ms: int = 0
+    remote_bytes: int = 0
+    source_bytes: int = 0
+    failed_requests: int = 0
+
+
 class ReplicaCounts(NamedTuple):
     """Counts of the partitions that a node leads.
 
@@ -102,3 +112,4 @@ class NodeSnapshot(NamedTuple):
     expired_records: int = 0
     hot_keys: int = 0
     transactions: TransactionCounts = TransactionCounts()
+    backup: BackupFacts = BackupFacts()

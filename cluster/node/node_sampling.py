@@ -23,6 +23,7 @@ def observe_broker(broker: Broker, listeners: Sequence[ConnectedClients], metric
         broker.coordinators,
         broker.reporter,
         broker.quotas,
+        broker.object_storage,
         listeners,
         metrics,
     )

@@ -9,6 +9,7 @@ from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
 from ottla.cluster.metrics.node_snapshot import (
+    BackupFacts,
     NodeSnapshot,
     QuorumFacts,
     ReplicaCounts,
@@ -98,6 +99,14 @@ class NodeSurvey:
             self._counters.consumers.expired,
             self._counters.consumers.hot_keys,
             await self._transactions(),
+            await self._backup(),
+        )
+
+    async def _backup(self) -> BackupFacts:
+        storage = self._broker.object_storage
+        status, age = await storage.status(), storage.restore_point_age()
+        return BackupFacts(
+            age.age_ms, age.interval_ms, status.remote_bytes, status.source_bytes, storage.failed_requests
         )
 
     async def _transactions(self) -> TransactionCounts:

@@ -10,6 +10,8 @@ from uuid import UUID
 
 RESTORE_POINTS = "restore-points"
 _NUMBERS = r"([0-9]{1,20})-" * 4
+_TIME_AND_COUNTS = r"([0-9]{1,14})-" + r"([0-9]{1,18})-" * 3
+"""Small enough for a date and for int64."""
 
 
 def logs_folder(cluster_id: str) -> str:
@@ -59,5 +61,5 @@ class RestorePoint(NamedTuple):
     @classmethod
     def parse(cls, key: str) -> Self | None:
         """Parse a key; None if it is another kind of object."""
-        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_NUMBERS}([0-9a-f]{{16}})", key)
+        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_TIME_AND_COUNTS}([0-9a-f]{{16}})", key)
         return cls(match[1], int(match[2]), int(match[3]), int(match[4]), int(match[5]), match[6]) if match else None

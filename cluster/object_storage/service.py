@@ -36,10 +36,11 @@ class BackupStatus(NamedTuple):
 
 
 class RestorePointAge(NamedTuple):
-    """age_ms: of the newest restore point; without one, how long this node has waited for it. Both 0 without a store."""
+    """age_ms: of the newest restore point if one `exists`, else of this node's wait for it. All 0 without a store."""
 
     age_ms: int = 0
     interval_ms: int = 0
+    exists: bool = False
 
     @property
     def is_overdue(self) -> bool:
@@ -71,7 +72,7 @@ class ObjectStorageService:
         await self.runtime.run_object_storage()
 
     def roles_changed(self, image: MetadataImage) -> None:
-        """Start the runtime if the cluster has or had an object store."""
+        """Start the runtime if the cluster has or had an object store, and note when it lacks a restore point."""
         if image.remote_logs or self._node.url:
             self._needed.set()
         if self._node.url in ("", image.last_restore_point.url):
@@ -85,7 +86,7 @@ class ObjectStorageService:
         if not node.url:
             return RestorePointAge()
         since_ms = last.time_ms if last.url == node.url else self._without_point_since_ms or now_ms
-        return RestorePointAge(max(now_ms - since_ms, 0), node.setting("backup.interval.ms"))
+        return RestorePointAge(max(now_ms - since_ms, 0), node.setting("backup.interval.ms"), last.url == node.url)
 
     async def handle_rpc(self, request: m.StorageRequest) -> m.StorageReply:
         """Answer a node."""

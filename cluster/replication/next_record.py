@@ -31,7 +31,11 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
     for max_bytes in READ_BYTES[:reads_max]:
         await asyncio.sleep(0)
         offset = max(offset, partition.start_offset)
-        if not partition.log.log_start_offset <= offset < partition.high_watermark:
+        if offset < partition.log.log_start_offset:
+            # Metrics must cause no downloads. The group is at least as far behind as the first local record.
+            local = await find_next_record(partition, partition.log.log_start_offset, reads_max)
+            return NextRecord(offset, local.timestamp_ms)
+        if offset >= partition.high_watermark:
             break
         batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))
         for _, header in iter_headers(batches):

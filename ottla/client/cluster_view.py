@@ -58,6 +58,7 @@ class TopicView(msgspec.Struct):
     max_message_bytes: int = 0
     leaders: list[Leader] = msgspec.field(default_factory=list)
     replicas: frozenset[int] = frozenset()
+    uses_object_store: bool = False
 
     @property
     def available(self) -> list[int]:
@@ -324,6 +325,7 @@ class ClusterView:
         if view is None or view.topic_id != topic.topic_id:
             view = self.topics[topic.name] = TopicView(topic.topic_id)
         view.max_message_bytes = topic.max_message_bytes
+        view.uses_object_store = topic.uses_object_store
         if self.config is not None:
             view.replicas = frozenset(each for partition in topic.partitions for each in partition.replicas)
         for partition in sorted(topic.partitions, key=lambda each: each.partition):

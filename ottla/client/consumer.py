@@ -120,7 +120,7 @@ class Consumer:
 
     @property
     def last_error(self) -> Exception | None:
-        """Return the last connection error or refusal by the coordinator. Check it when no records arrive."""
+        """Return the last error of a connection, a storage or the coordinator. Check it when no records arrive."""
         group = self._group.membership.last_error if self._group is not None else None
         return group or self._reader.last_error
 

@@ -4,10 +4,13 @@ from collections.abc import Mapping
 from enum import Enum
 from typing import Literal, NamedTuple
 
-from ottla.client.cluster_view import ClusterView
+from ottla.client.cluster_view import ATTEMPT_TIMEOUT_S, ClusterView
 from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.retrying import retry_while_unavailable
 from ottla.v1 import log_pb2 as pb
+
+REMOTE_SEARCH_S = 10.0
+"""After this time, a node ends a search in an object store and gives the reason."""
 
 IsolationLevel = Literal["read_committed", "read_uncommitted"]
 ISOLATION_LEVELS = {
@@ -78,4 +81,13 @@ async def _find_once(
 
 
 async def _ask(view: ClusterView, node_id: int, request: pb.ListOffsetsRequest) -> pb.ListOffsetsResponse:
-    return await view.ask_log(lambda stub, timeout: stub.ListOffsets(request, timeout=timeout), node_id=node_id)
+    # A search by time may download records, for one partition after the other.
+    searches = sum(
+        view.topics[query.topic].uses_object_store
+        for query in request.queries
+        if query.spec not in (pb.OFFSET_SPEC_EARLIEST, pb.OFFSET_SPEC_LATEST) and query.topic in view.topics
+    )
+    timeout_s = REMOTE_SEARCH_S + searches * ATTEMPT_TIMEOUT_S if searches else ATTEMPT_TIMEOUT_S
+    return await view.ask_log(
+        lambda stub, timeout: stub.ListOffsets(request, timeout=timeout), timeout_s=timeout_s, node_id=node_id
+    )

@@ -17,6 +17,10 @@ tests:
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "0x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x30"}
       - {series: 'ottla_stray_logs{instance="a"}', values: "0x30"}
+      - {series: 'ottla_backup_age_seconds{instance="a"}', values: "800x30"}
+      - {series: 'ottla_backup_age_seconds{instance="b"}', values: "9000x30"}
+      - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
+      - {series: 'ottla_object_store_failed_requests_total{instance="a"}', values: "0x22 3x8"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "50x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "0x30"}
@@ -62,6 +66,9 @@ tests:
       - {series: 'process_open_fds{job="ottla",instance="a"}', values: "900x30"}
       - {series: 'process_max_fds{job="ottla",instance="a"}', values: "1000x30"}
       - {series: 'ottla_metrics_dropped_series{instance="a"}', values: "7x30"}
+      - {series: 'ottla_backup_age_seconds{instance="a"}', values: "0+60x30"}
+      - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
+      - {series: 'ottla_object_store_failed_requests_total{instance="a"}', values: "0+2x30"}
       - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="certificate"}', values: "29x30"}
       - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="ca"}', values: "31x30"}
       - {series: 'ottla_tls_outdated{instance="a",listener="KAFKA"}', values: "1x30"}
@@ -87,6 +94,8 @@ tests:
           - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}
           - {labels: '{alertname="OttlaTransactionHangs"}', value: 1}
           - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
+          - {labels: '{alertname="OttlaBackupIsOld"}', value: 1}
+          - {labels: '{alertname="OttlaObjectStoreFails"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}
           - {labels: '{alertname="OttlaCertificateExpires"}', value: 1}

@@ -29,7 +29,7 @@ class RecordTexts:
         match record:
             case r.Topic():
                 return record.name if self._shows_topic(record.name) else HIDDEN
-            case r.PartitionRecord() | r.PartitionChange():
+            case r.PartitionRecord() | r.PartitionChange() | r.RemoteLogRecord():
                 return self._describe_partition(record)
             case r.Config():
                 return self._describe_config(record)
@@ -44,12 +44,17 @@ class RecordTexts:
     def _shows_topic(self, name: str) -> bool:
         return self._authorizer.allows(self._caller, "Metadata", TOPIC, name)
 
-    def _describe_partition(self, record: r.PartitionRecord | r.PartitionChange) -> str:
+    def _describe_partition(self, record: r.PartitionRecord | r.PartitionChange | r.RemoteLogRecord) -> str:
         topic = self._image.topics_by_id.get(record.topic_id)
         if topic is None:
             return f"partition {record.partition} of a deleted topic"
         if not self._shows_topic(topic.name):
             return HIDDEN
+        if isinstance(record, r.RemoteLogRecord):
+            log = record.log
+            return (
+                f"{topic.name}-{record.partition}: start={log.start_offset} end={log.end_offset} bytes={log.size_bytes}"
+            )
         values = msgspec.to_builtins(record, builtin_types=[UUID])
         fields = (
             f"{name}={msgspec.json.encode(values[name]).decode()}" for name in _PARTITION_FIELDS if name in values
@@ -81,6 +86,10 @@ def _describe_public(record: r.Record) -> str:
             return str(record.acl)
         case r.UserScramCredential() | r.RemoveUserScramCredential():
             return f"user {record.user}, {record.mechanism.sasl_name}"
+        case r.LastRestorePoint():
+            return "a restore point is written" if record.url else "a restore point is due"
+        case r.RestoreState():
+            return "all topics are restored" if record.is_complete else "a restore begins"
         case r.ProducerIds():
             return f"node {record.broker} has the ids below {record.next_id}"
         case r.FeatureLevel():

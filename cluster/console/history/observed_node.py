@@ -10,6 +10,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.metrics.reports import Reporter
+from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -57,5 +58,6 @@ class ObservedNode(NamedTuple):
     coordinators: Coordinators
     reporter: Reporter
     quotas: ClientQuotas
+    object_storage: ObjectStorageService
     listeners: Sequence[ConnectedClients]
     metrics: MetricFamilies

@@ -34,6 +34,7 @@ class Overview(Struct, frozen=True):
     problems: the most serious first. controller: the leader of the metadata quorum, if this node has reached one.
     lag: of all groups, in records. connections: Kafka connections, and gRPC connections with an open stream.
     has_all_groups: all coordinators have answered. has_all_lags: if not, `lag` is a lower bound or None.
+    has_backup: the cluster has an object store. restore_point_age_ms: of the newest one there, if any.
     """
 
     health: ClusterHealth
@@ -60,6 +61,8 @@ class Overview(Struct, frozen=True):
     missing_nodes: list[int]
     has_all_groups: bool = True
     has_all_lags: bool = True
+    has_backup: bool = False
+    restore_point_age_ms: int | None = None
 
 
 class OverviewHistory(Struct, frozen=True):

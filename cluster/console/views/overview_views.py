@@ -92,6 +92,7 @@ class OverviewViews:
             PartitionFaults(*faults),
             sorted(node.lease.full_brokers) if sees_cluster else (),
             sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),
+            sees_cluster and node.object_storage.restore_point_age().is_overdue,
         )
 
     async def _problems(self, state: SurveyedCluster, rights: CallerRights) -> list[Problem]:
@@ -115,6 +116,7 @@ class OverviewViews:
         ]
         has_all_lags = state.has_all_groups and not any(each.unknown_lags for each in groups)
         lag = sum(each.lag or 0 for each in groups)
+        restore_point = node.object_storage.restore_point_age()
         return Overview(
             health=health_of(len(image.brokers), problems),
             problems=problems[:PROBLEMS_MAX],
@@ -133,6 +135,8 @@ class OverviewViews:
             missing_nodes=state.missing_nodes,
             has_all_groups=state.has_all_groups,
             has_all_lags=has_all_lags,
+            has_backup=bool(restore_point.interval_ms),
+            restore_point_age_ms=restore_point.age_ms if restore_point.exists else None,
         )
 
 

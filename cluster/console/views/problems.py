@@ -58,6 +58,7 @@ class MetadataFacts(NamedTuple):
     partitions: PartitionFaults = PartitionFaults()
     full_disks: Sequence[int] = ()
     wrong_clocks: Sequence[int] = ()
+    is_backup_overdue: bool = False
 
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
@@ -78,7 +79,7 @@ def most_serious_first(problems: Sequence[Problem]) -> list[Problem]:
 
 
 def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
-    """Yield the problems of the quorum, the brokers and the partitions."""
+    """Yield the problems of the quorum, the brokers, the partitions and the backup."""
     if facts.no_lease:
         advice = (
             "It does not serve, and its view may be old. Start the stopped voters; `ottla quorum describe` names them."
@@ -97,6 +98,9 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     for node_id in facts.wrong_clocks:
         advice = "Set it, for example with `chronyc makestep`. Until then the node deletes nothing because of its age."
         yield Problem("warning", f"The clock of node {node_id} differs from the others'.", advice, "/brokers")
+    if facts.is_backup_overdue and not facts.no_lease:
+        advice = "A restore would lose everything since the last restore point. `ottla backup status` says why."
+        yield Problem("warning", "The backup is overdue.", advice, "/brokers")
 
 
 def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:

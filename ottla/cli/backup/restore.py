@@ -67,7 +67,9 @@ def restore(
             common.report(json, facts, "Nothing was changed." if dry_run else f"The restore runs: {PROGRESS_HINT}.")
             return
         status = await output.follow_restore(admin, json=json)
-        common.report(json, facts | {"status": output.status_json(status)}, output.dependence_text(status))
+        is_own_backup = point.cluster_id == (await admin.describe_cluster()).cluster_id
+        lines = [] if is_own_backup else [output.dependence_text(status)]
+        common.report(json, facts | {"status": output.status_json(status)}, *lines)
 
     common.run(with_admin(bootstrap, work))
 

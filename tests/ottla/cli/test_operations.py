@@ -106,6 +106,7 @@ def _a_cluster_on_this_machine(run: Operator, cluster: LocalCluster, tmp_path: P
     assert run("cluster check").startswith("healthy")
     assert run("topics describe --under-replicated") == ""
     assert "SERVING" in run("health")
+    assert "has no backup" in run.finds("backup status")
     run("transactions list --open")
     assert "no hanging" in run("transactions find-hanging")
     assert "leader" in run("quorum describe")

@@ -62,6 +62,11 @@ COMMANDS = {
         "tests/integration/test_host_nodes.py::test_a_secure_cluster_needs_certificates_that_name_all_nodes",
     ),
     "ottla acls list": Recommended("ottla acls list"),
+    # Backups.
+    "ottla backup status": Recommended("ottla backup status"),
+    "ottla backup status --wait": Recommended(
+        "ottla backup status --wait", "tests/integration/object_storage/test_pages.py::test_backup_page"
+    ),
     # Transactions.
     "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),
     "ottla transactions describe {}": Recommended("ottla transactions describe payments-1", TRANSACTIONS),

@@ -27,6 +27,11 @@ function Problem({ problem: { level, text, advice, page } }) {
   </li>`;
 }
 
+function backupText({ has_backup: hasBackup, restore_point_age_ms: ageMs }) {
+  if (!hasBackup) return "no backup";
+  return ageMs === null ? "no restore point yet" : `last restore point ${duration(ageMs)} ago`;
+}
+
 function Health({ overview, error }) {
   const { problems, problems_left_out: leftOut } = overview;
   const health = useCurrentHealth(overview.health, error);
@@ -40,6 +45,7 @@ function Health({ overview, error }) {
           <a href="/quorum">${controller === null ? "No known leader of the quorum" : `Node ${controller} leads the quorum in term ${overview.term}`}</a>
           ${" · "}<a href="/topics">${plural(overview.topics, "topic")}</a> with ${plural(overview.partitions, "partition")}
           ${" · "}<a href="/groups">${overview.has_all_groups ? plural(overview.groups, "group") : "an unknown number of groups"}</a>
+          ${" · "}${backupText(overview)}
         </p>
       </div>
     </div>

@@ -1,0 +1,101 @@
+"""Runs the commands of docs/backup.md and docs/tiered-storage.md, with a folder as the store."""
+
+import json
+import os
+import random
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from ottla.local.cluster import LocalCluster
+from ottla.local.ports import free_base_port
+from tests.integration.security.test_security_page import blocks, until
+from tests.ottla.cli import conftest
+from tests.ottla.cli.conftest import Ottla
+
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(600)]
+ottla = conftest.ottla
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
+    """The files of three nodes."""
+    port, settings = free_base_port(3, random.Random()), {"log.retention.check.interval.ms": "500"}
+    cluster = LocalCluster.init(tmp_path / "ottla-data", base_port=port, settings=settings)
+    try:
+        yield cluster
+    finally:
+        cluster.down()
+
+
+def shell(cluster: LocalCluster, script: str, **variables: str) -> str:
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    environment = os.environ | {"PATH": path, "OTTLA_BOOTSTRAP": cluster.bootstrap} | variables
+    result = subprocess.run(
+        ["bash", "-ec", script], cwd=cluster.folder.parent, env=environment, capture_output=True, text=True, check=False
+    )
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
+
+
+def get(cluster: LocalCluster, path: str) -> str:
+    with urlopen(cluster.nodes[0].http_url + path) as response:
+        return str(response.read().decode())
+
+
+def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
+    def follow(heading: str) -> str:
+        return shell(cluster, "".join(blocks("docs/backup.md", heading, "sh")))
+
+    assert "is intact" in follow("Try it")
+    assert "ottla_backup_interval_seconds 300" in get(cluster, "/metrics")
+    assert json.loads(get(cluster, "/api/v1/overview"))["restore_point_age_ms"] is not None
+    assert "Group offsets are not restored" in follow("Restore a topic")
+    assert "`ottla backup status --wait`" in ottla("restore --topic orders").err
+    assert ottla("backup status --wait --json").facts["downloading_partitions"] == 0
+    assert ottla("restore --topic", "").code == 2
+    for point in ottla("backup list --json").facts:
+        assert ottla(f"backup verify --at {point['time']} --json").facts == {"restore_point": point, "problems": []}
+    assert follow("Restore a cluster").endswith("no longer depends on the source.\n1\n2\n3\n")
+    assert ottla("restore --json").facts["status"]["sources"] == []
+
+
+def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
+    write, read = blocks("docs/tiered-storage.md", "Try it", "sh")
+    shell(cluster, write)
+    until(lambda: ottla("topics describe clicks --json").facts[0]["partitions"][0]["storage"]["size_bytes"] == 0)
+    output = shell(cluster, read)
+    assert "LOCAL  REMOTE" in output
+    assert output.endswith("1\n2\n3\n")
+    assert ottla("topics trim clicks --offset 10").out == "clicks-0 now begins at offset 10\n"
+    assert ottla("topics list --long --json").facts[0]["records"] == 990
+    assert ottla("topics reassign clicks --replication-factor 2 --wait").code == 0
+    assert ottla("topics reassign clicks --replication-factor 3 --wait").code == 0
+    assert ottla("consume clicks --offset earliest --max-messages 1").out == "11\n"
+
+    assert ottla("backup create").code == 0
+    (last,) = cluster.folder.glob("backup/logs/*/*/0/*/*-1000-*")
+    last.write_bytes(last.read_bytes()[:-1])
+    verified = ottla("backup verify")
+    assert verified.code == 1
+    assert last.name in verified.err
+
+
+def test_a_node_without_a_store_does_not_import_its_code(cluster: LocalCluster, ottla: Ottla) -> None:
+    def imports() -> str:
+        return "".join(node.log.read_text() for node in cluster.nodes)
+
+    shell(cluster, "ottla local up 2>&1 | (! grep -E 'object_storage.runtime|obstore')", PYTHONPROFILEIMPORTTIME="1")
+    assert ottla("topics create orders").code == ottla("topics list --long").code == 0
+    assert "REMOTE" not in ottla("topics describe").out
+    assert "has no backup" in ottla("backup status").err
+    assert "ottla_backup" not in get(cluster, "/metrics")
+    assert not json.loads(get(cluster, "/api/v1/overview"))["has_backup"]
+    assert "object_storage.runtime" not in imports()
+    assert ottla("local up --backup").code == 0
+    assert "object_storage.runtime" in imports()
+    assert "obstore" not in imports()

@@ -1,0 +1,226 @@
+"""What the SDK, the command line and the metrics show of backups and remote records."""
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from typing import Any
+
+import pytest
+
+from ottla import Admin, Consumer
+from ottla.cli.backup.output import exact_time, follow_restore
+from ottla.cli.records import milliseconds
+from ottla.client.channels import CHANNELS
+from ottla.client.errors import BrokerError
+from ottla.client.fetching.single_fetch import fetch_once
+from ottla.client.records import TopicPartition
+from ottla.cluster.console.events.record_texts import HIDDEN, RecordTexts
+from ottla.cluster.counters import NodeCounters
+from ottla.cluster.listeners.grpc import backups
+from ottla.cluster.metrics.backup_names import backup_families
+from ottla.cluster.node.node_survey import NodeSurvey
+from ottla.cluster.object_storage.backups import verification
+from ottla.cluster.replication.next_record import find_next_record
+from ottla.cluster.security.audit.events import AuditEvent
+from ottla.cluster.settings.node_config import load
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.acls import Operation
+from ottla.kraft.metadata.records import RemoteLogRecord
+from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.lab.sim_channels import SimChannels
+from ottla.v1 import admin_pb2, messaging_pb2
+from ottla.wire.messages import incremental_alter_configs as kafka
+from tests.callers import ANYBODY
+from tests.cluster.security.authorization.secured import (
+    BOOTSTRAP,
+    CLUSTER,
+    EVERYTHING,
+    SecuredNode,
+    allow,
+    secured_node,
+)
+from tests.simulation.brokers import TOPIC
+from tests.simulation.object_storage.backed_up import (
+    COMPACTED,
+    LIMIT_S,
+    TIERED,
+    URL,
+    BackedUpCluster,
+    backed_up_cluster,
+)
+from tests.simulation.transactions.clients import simulated
+
+FIRST = TopicPartition(TOPIC, 0)
+ALL_BROKERS = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
+WITH_PASSWORD = "s3://key:swordfish@bucket/prefix"
+
+
+@asynccontextmanager
+async def connected(**options: Any) -> AsyncIterator[tuple[BackedUpCluster, Admin]]:
+    async with backed_up_cluster(**options) as cluster:
+        CHANNELS.set(SimChannels(cluster))
+        async with Admin(BOOTSTRAP) as admin:
+            yield cluster, admin
+
+
+@asynccontextmanager
+async def with_remote_records() -> AsyncIterator[tuple[BackedUpCluster, Admin]]:
+    async with connected() as (cluster, admin):
+        await cluster.create(TIERED | {"local.retention.bytes": "100"})
+        await cluster.fill(range(40))
+        await cluster.until_remote(20)
+        yield cluster, admin
+
+
+async def set_url(node: SecuredNode, url: str) -> Any:
+    resource = kafka.AlterConfigsResource(resource_type=4, configs=(kafka.AlterableConfig(name=URL_KEY, value=url),))
+    return (await node.call(kafka.IncrementalAlterConfigsRequest(resources=(resource,)))).responses[0]
+
+
+@simulated
+async def test_readers_name_a_missing_object_and_skip_nothing(caplog: pytest.LogCaptureFixture) -> None:
+    async with with_remote_records() as (cluster, admin), Consumer(BOOTSTRAP) as consumer:
+        key = cluster.objects()[0]
+        stored = cluster.stores.objects.pop(key)
+        with pytest.raises(BrokerError, match=key):
+            await fetch_once(admin._view, FIRST, 0, 1000)
+        consumer.assign([FIRST])
+        consumer.seek(FIRST, 0)
+        assert await consumer.poll(5) == []
+        assert key in str(consumer.last_error)
+        assert sum(key in line.getMessage() for line in caplog.records if line.name == "ottla") == 1
+        cluster.stores.objects[key] = stored
+        assert [(await consumer.poll(LIMIT_S, 1))[0].offset for _ in range(40)] == list(range(40))
+
+
+@simulated
+async def test_pull_continues_after_a_long_outage() -> None:
+    async with with_remote_records() as (cluster, admin):
+
+        async def pull() -> list[int]:
+            request = messaging_pb2.PullRequest(group="g", topics=[TOPIC], max_wait_ms=20_000)
+            reply = await admin._view.ask_messaging(lambda stub, _: stub.Pull(request))
+            acks = messaging_pb2.AcknowledgeRequest(group="g", ack=[record.ack_id for record in reply.records])
+            if reply.records:
+                await admin._view.ask_messaging(lambda stub, _: stub.Acknowledge(acks))
+            return [int(record.record.value) for record in reply.records]
+
+        cluster.stores.is_down = True
+        values = await pull() + await pull()
+        assert values == []
+        cluster.stores.is_down = False
+        async with asyncio.timeout(LIMIT_S):
+            while len(values) < 40:
+                values += await pull()
+        assert values == list(range(40))
+
+
+@simulated
+async def test_a_lookup_by_time_waits_for_a_slow_store() -> None:
+    async with connected() as (cluster, admin):
+        await cluster.create(TIERED, partitions=8)
+        for number in range(8):
+            await cluster.fill(range(14), number=number)
+            await cluster.until_remote(2, number)
+        cluster.stores.latency_s = 0.3
+        offsets = await admin.offsets({(TOPIC, number): 1 for number in range(8)})
+        assert [result.offset for result in offsets.values()] == [0] * 8
+
+
+@simulated
+async def test_a_group_behind_the_local_log_has_a_lag_in_seconds() -> None:
+    async with with_remote_records() as (cluster, _):
+        record = await find_next_record(cluster.replica(), 3)
+        assert record.offset == 3
+        assert record.timestamp_ms > 0
+
+
+@simulated
+async def test_restore_points_are_listed_and_verified_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(verification, "PART_S", 0)
+    monkeypatch.setattr(backups, "ENTRIES_MAX", 1)
+    async with with_remote_records() as (cluster, admin):
+        first, second = await admin.create_restore_point(), await admin.create_restore_point()
+        cluster.stores.objects[f"{URL}/restore-points/forged/{'9' * 20}-1-1-1-{'0' * 16}"] = b"", 0
+        listed = await admin.restore_points()
+        assert (list(listed.restore_points), listed.omitted) == ([second], 2)
+        assert list((await admin.restore_points(at_ms=first.time_ms)).restore_points) == [first]
+        sizes: list[int] = []
+        assert await admin.verify_restore_point(first.key, on_progress=sizes.append) == []
+        assert max(sizes) < sum(sizes) == first.size_bytes
+        for key in cluster.objects():
+            stored = cluster.stores.objects.pop(key)
+            (problem,) = await admin.verify_restore_point(first.key)
+            assert key in problem
+            cluster.stores.objects[key] = stored
+
+
+def test_a_printed_time_is_read_back_exactly() -> None:
+    times_ms = [*range(1_800_000_000_000, 1_800_000_001_000), *range(2_150_000_000_000, 2_150_000_001_000)]
+    assert [milliseconds(exact_time(time_ms)) for time_ms in times_ms] == times_ms
+
+
+@pytest.mark.parametrize("own_url", ["", "s3://other"])
+@simulated
+async def test_the_wait_for_a_restore_shows_problems_and_ends(own_url: str, capsys: pytest.CaptureFixture[str]) -> None:
+    async with with_remote_records() as (source, admin):
+        await source.create(COMPACTED, "table")
+        await source.write(1, topic="table")
+        point = await admin.create_restore_point()
+    async with connected(seed=2, stores=source.stores, url=own_url) as (cluster, admin), asyncio.timeout(LIMIT_S):
+        events: list[AuditEvent] = []
+        cluster.broker.object_storage.on_audit_event.add(events.append)
+        await admin.restore(URL, validate_only=True)
+        await admin.restore(URL)
+        assert [(event.event, event.detail) for event in events] == [("restore", f"everything from {URL}/{point.key}")]
+        cluster.stores.is_down = True
+        asyncio.get_running_loop().call_later(5, setattr, cluster.stores, "is_down", False)
+        status = await follow_restore(admin, json=False)
+        assert "the store answered 503" in capsys.readouterr().err
+        assert (status.downloading_partitions, status.depends_on_source) == (0, not own_url)
+
+
+@simulated
+async def test_a_backup_that_never_worked_is_overdue_and_its_details_need_a_right() -> None:
+    async with secured_node() as node, Admin(BOOTSTRAP) as admin:
+        survey = NodeSurvey(node.broker, node.node(1).disk, NodeCounters(), dict)
+        await node.set_acls(EVERYTHING)
+        assert not (await admin.backup_status()).enabled
+        await admin.log_dir(1)
+        assert not list(backup_families(await survey._backup()))
+        assert "runtime" not in vars(node.broker.object_storage)
+
+        await admin.alter_configs(ALL_BROKERS, set_={URL_KEY: URL, "backup.interval.ms": "1000"})
+        node.stores.is_down = True
+        assert not (await admin.backup_status()).overdue
+        with pytest.raises(BrokerError, match="503"):
+            await admin.create_restore_point(70)
+        facts = await survey._backup()
+        assert facts.age_ms > 60_000
+        assert facts.failed_requests
+        for acls in (EVERYTHING, [allow(Operation.DESCRIBE, CLUSTER)]):
+            await node.set_acls(acls)
+            status, logs = await admin.backup_status(), str(await admin.log_dir(1))
+            assert status.overdue
+            assert "cannot upload" in logs
+            record = RemoteLogRecord(
+                topic_id=node.broker.image.topics_by_name["orders"].topic_id, partition=0, log=RemoteLog()
+            )
+            text = RecordTexts(node.broker.image, node.broker.authorizer, ANYBODY).describe_record(record)
+            assert {URL in str(status), bool(status.problems), URL in logs, text != HIDDEN} == {acls is EVERYTHING}
+
+
+@simulated
+async def test_a_wrong_url_is_refused_without_its_credentials() -> None:
+    with pytest.raises(OttlaError, match="without a user") as at_start:
+        load(None, {"OTTLA_REMOTE_STORAGE_URL": WITH_PASSWORD}, ())
+    async with secured_node() as node, Admin(BOOTSTRAP) as admin:
+        await node.set_acls(EVERYTHING)
+        with pytest.raises(BrokerError, match="without a user") as in_restore:
+            await admin.restore(WITH_PASSWORD)
+        node.stores.is_down = True
+        invalid, unreachable = await set_url(node, WITH_PASSWORD), await set_url(node, URL)
+        assert invalid.error_code == unreachable.error_code == ErrorCode.INVALID_CONFIG
+        assert "503" in unreachable.error_message
+        assert "swordfish" not in f"{at_start.value} {in_restore.value} {invalid}"
