@@ -1,5 +1,6 @@
 """The keys of objects. A cluster writes and deletes only those with its own id. Pure.
 
+clusters/CLUSTER
 restore-points/CLUSTER/TIME-TOPICS-PARTITIONS-BYTES-DIGEST
 logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-DIGEST
 """
@@ -10,6 +11,11 @@ from uuid import UUID
 
 RESTORE_POINTS = "restore-points"
 _NUMBERS = r"([0-9]{1,20})-" * 4
+
+
+def cluster_key(cluster_id: str) -> str:
+    """Return the key of the object that a store has from a cluster's first restore point on."""
+    return f"clusters/{cluster_id}"
 
 
 def logs_folder(cluster_id: str) -> str:

@@ -6,9 +6,10 @@ from contextlib import asynccontextmanager, contextmanager
 from functools import lru_cache
 
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import logs_folder
+from ottla.cluster.object_storage.keys import cluster_key, logs_folder
 from ottla.cluster.object_storage.messages import BackupError, CheckStore, StoragePeers, StorageReply, StorageRequest
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
@@ -20,6 +21,7 @@ class Stores:
 
     def __init__(self, node: StorageDependencies) -> None:
         self.failed_requests = 0
+        self._node = node
         self._open_store = lru_cache(16)(node.open_store or open_store)
 
     @contextmanager
@@ -30,6 +32,16 @@ class Stores:
         except ObjectStoreError:
             self.failed_requests += 1
             raise
+
+    async def require_not_emptied(self, store: ObjectStore) -> None:
+        """Raise ObjectStoreError if the store has lost its objects: new ones would extend a backup that is gone."""
+        if self._node.metadata.image.last_restore_point.url == store.url:
+            try:
+                await store.get(cluster_key(self._node.cluster_id), 0, 1)
+            except MissingObjectError as error:
+                raise ObjectStoreError(
+                    f"the backup is gone ({error}): mount or restore it, or set {URL_KEY} to a new prefix"
+                ) from None
 
     async def listing(self, url: str, folder: str) -> AsyncIterator[StoredObject]:
         """Yield the objects below a folder. Raises ObjectStoreError."""
@@ -84,6 +96,7 @@ class StoreCheck:
         key = f"{self._probe_folder()}/probe"
         with self._stores.using(url) as store:
             async with time_limit(2 * CHECK_S, f"the check of {url}"):
+                await self._stores.require_not_emptied(store)
                 await store.put(key, b"1")
                 try:
                     self._sharing |= await self.check_readable(url, key)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from ottla import formats
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint
+from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, cluster_key
 from ottla.cluster.object_storage.stores import Stores
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta
@@ -57,6 +57,8 @@ class Catalog:
         """Write a restore point to the store that the image names."""
         point, data = await self._node.disk.work(partial(_encode, image, self._node.config.static, time_ms))
         with self.stores.using(store_url(image)) as store:
+            if image.last_restore_point.url != store.url:
+                await store.put(cluster_key(image.cluster_id), _VERSION)
             await store.put(point.key, data)
         return point
 

@@ -69,6 +69,7 @@ class ConsistentCut:
 
     async def upload(self) -> MetadataImage:
         """Return the metadata of the cut once the store has all its records. Raises OttlaError."""
+        restore = self._node.metadata.image.restore
         await self._check_partitions()
         try:
             first = await self._take_step(*STEPS[0], is_first=True)
@@ -84,8 +85,8 @@ class ConsistentCut:
             if not cancelled_by_us():
                 end = EndCut(self._cut_id)
                 await asyncio.gather(*(self._peers.call_or_none(node_id, end, CALL_S) for node_id in self._brokers))
-        if store_url(image) != self._node.url:
-            raise BackupError("the object store has just changed")
+        if store_url(image) != self._node.url or image.restore != restore:
+            raise BackupError("the object store has just changed, or a restore has begun")
         delta = MetadataDelta(replace(image, remote_logs={key: logs[key] for key in logs if key in image.topics_by_id}))
         for topic_id, topic in image.topics_by_id.items():
             if topic.name == TRANSACTIONS_TOPIC or self._node.metadata.image.topic(topic_id) is None:

@@ -2,6 +2,8 @@
 
 import asyncio
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.object_storage.backups.catalog import Catalog
@@ -23,6 +25,7 @@ log = get_logger("object_storage")
 
 CHECK_S, RETRY_S_MAX = 1.0, 30.0
 COLLECTION_INTERVAL_MS = 6 * 3_600_000
+_FAILED = "no restore point"
 
 
 class RestorePoints:
@@ -52,13 +55,10 @@ class RestorePoints:
             pause_s = CHECK_S
             while True:
                 await asyncio.sleep(pause_s)
-                try:
+                with self._reporting(_FAILED):
                     if self._is_due():
                         await self.create()
-                    pause_s = CHECK_S
-                except OttlaError as error:
-                    self._note_failure("no restore point", error)
-                    pause_s = min(2 * pause_s, RETRY_S_MAX)
+                pause_s = min(2 * pause_s, RETRY_S_MAX) if _FAILED in self._failures else CHECK_S
 
     def _is_due(self) -> bool:
         node, image = self._node, self._node.metadata.image
@@ -67,11 +67,11 @@ class RestorePoints:
         last = image.last_restore_point
         if last.url != node.url or abs(node.clock.wall_ms() - last.time_ms) >= node.setting("backup.interval.ms"):
             return True
-        return bool(last.sources) and not self._sources(image)
+        return bool(last.sources) and not any(self._sources(image))
 
-    def _sources(self, image: MetadataImage) -> tuple[str, ...]:
+    def _sources(self, image: MetadataImage) -> Iterator[str]:
         chains = (chain for logs in image.remote_logs.values() for remote in logs.values() for chain in remote.chains)
-        return tuple(sorted({chain.url for chain in chains if not self._node.owns(chain)}))
+        return (chain.url for chain in chains if not self._node.owns(chain))
 
     async def create(self) -> RestorePoint:
         """Make one attempt. Raises OttlaError."""
@@ -84,25 +84,35 @@ class RestorePoints:
             except NotLeaderError as error:
                 raise BackupError("the active controller has just changed") from error
             url, point = store_url(image), await self._catalog.save(image, time_ms)
-            last = LastRestorePoint(url=url, time_ms=time_ms, sources=self._sources(image))
+            if image.restore != node.metadata.image.restore:
+                raise BackupError("the cluster has just been restored")
+            last = LastRestorePoint(url=url, time_ms=time_ms, sources=tuple(sorted(set(self._sources(image)))))
             await node.controller.submit(CommitRestorePoint(restore_point=last))
-            self._failures.pop("no restore point", None)
+            self._failures.pop(_FAILED, None)
             log.info("restore point written", key=point.key, took_ms=node.clock.wall_ms() - time_ms)
-            kept = await self._catalog.delete_expired(url, point)
-            is_due = time_ms // COLLECTION_INTERVAL_MS != previous_ms // COLLECTION_INTERVAL_MS
-            if is_due and point in kept and self._collections.empty():
-                self._collections.put_nowait(GarbageCollection(node, self._catalog, url, kept))
+            await self._expire(url, point, previous_ms)
             return point
+
+    async def _expire(self, url: str, newest: RestorePoint, previous_ms: int) -> None:
+        with self._reporting("old restore points not deleted"):
+            kept = await self._catalog.delete_expired(url, newest)
+            is_due = newest.time_ms // COLLECTION_INTERVAL_MS != previous_ms // COLLECTION_INTERVAL_MS
+            if is_due and newest in kept and self._collections.empty():
+                self._collections.put_nowait(GarbageCollection(self._node, self._catalog, url, kept))
 
     async def _collect_garbage(self) -> None:
         while collection := await self._collections.get():
-            try:
+            with self._reporting("unused objects not deleted"):
                 if deleted := await collection.delete_unused():
                     log.info("unused objects deleted", objects=deleted)
-                self._failures.pop("unused objects not deleted", None)
-            except OttlaError as error:
-                self._note_failure("unused objects not deleted", error)
 
-    def _note_failure(self, event: str, error: OttlaError) -> None:
-        self._failures[event] = str(error)
-        self._lines.write(logging.WARNING, event, reason=str(error))
+    @contextmanager
+    def _reporting(self, event: str) -> Iterator[None]:
+        """Log the block's error, and keep it for `problems` until such a block succeeds."""
+        try:
+            yield
+        except OttlaError as error:
+            self._failures[event] = str(error)
+            self._lines.write(logging.WARNING, event, reason=str(error))
+        else:
+            self._failures.pop(event, None)

@@ -138,6 +138,9 @@ class ChainStore:
     ) -> list[ManifestEntry]:
         entries, parts = encode_object(previous, chunks, leader_epoch)
         with self._stores.using(url) as store:
+            if url.startswith("file:"):
+                # Without its mount, the folder would accept the object and hide it later.
+                await self._stores.require_not_emptied(store)
             await store.put(f"{folder}/{entries[-1].name}", b"".join(parts))
         self._remember(entries[-1].name, entries)
         return entries

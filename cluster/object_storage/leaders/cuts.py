@@ -13,7 +13,7 @@ from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 
 HOLD_S = 3.0
 """High watermarks are released after this time, and the cut fails. It is below the timeout of a commit."""
@@ -93,21 +93,32 @@ class LeaderCuts:
             state.is_held = True
             self._held.append((partition, state))
         async for identity, leader_epoch in in_slices(step.note):
-            partition, _ = self._leader(identity, leader_epoch)
-            start = cut.starts.pop(partition, (partition.start_offset, partition.remote))
-            if start[1].is_downloading:
-                if not partition.remote.is_downloading:
-                    raise BackupError(f"{partition.name} has just been restored")
-                cut.report(partition, start[1])
-                continue
-            ends = partition.last_stable_offset, partition.high_watermark
-            cut.pending[partition] = PartitionCut(*start, leader_epoch, *ends, dict(partition.log.open_transactions))
+            self._note(cut, identity, leader_epoch)
         while step.is_first and step.hold:
             # The pause comes first: a coordinator applies a decision one iteration after its commit.
             await asyncio.sleep(POLL_S)
             self._require(step.cut_id)
             if not any(self._awaits_markers(identity.partition) for identity, _ in step.hold):
                 return
+
+    def _note(self, cut: Cut, identity: TopicIdPartition, leader_epoch: int) -> None:
+        partition = self._node.replicas.partitions.get(identity)
+        if leader_epoch == 0 and (partition is None or partition.leader_epoch < 0):
+            # Its first leader is still creating the log. Clients that keep creating topics must not prevent backups.
+            cut.uploaded.append((identity, NO_REMOTE_LOG))
+            return
+        partition, _ = self._leader(identity, leader_epoch)
+        start_offset, remote = cut.starts.pop(partition, (partition.start_offset, partition.remote))
+        if partition.remote.is_downloading:
+            cut.uploaded.append((identity, remote))
+        elif remote.is_downloading:
+            raise BackupError(f"{partition.name} has just been restored")
+        else:
+            ends, transactions = (
+                (partition.last_stable_offset, partition.high_watermark),
+                partition.log.open_transactions,
+            )
+            cut.pending[partition] = PartitionCut(start_offset, remote, leader_epoch, *ends, dict(transactions))
 
     def _leader(self, identity: TopicIdPartition, leader_epoch: int) -> tuple[Partition, LeaderState]:
         partition = self._node.replicas.partitions.get(identity)

@@ -159,9 +159,9 @@ def numbered(offsets: range) -> dict[int, str]:
 
 @asynccontextmanager
 async def backed_up_cluster(
-    nodes: int = 1, *, seed: int = 1, stores: SimObjectStores | None = None, url: str = URL
+    nodes: int = 1, *, seed: int = 1, stores: SimObjectStores | None = None, url: str = URL, **settings: Any
 ) -> AsyncIterator[BackedUpCluster]:
-    cluster = BackedUpCluster(seed, nodes, lag_time_max_ms=2000, log_retention_check_interval_ms=500)
+    cluster = BackedUpCluster(seed, nodes, lag_time_max_ms=2000, log_retention_check_interval_ms=500, **settings)
     cluster.stores = stores or cluster.stores
     cluster.static |= {
         "remote.storage.url": url,

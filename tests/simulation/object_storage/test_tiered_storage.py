@@ -220,7 +220,7 @@ async def test_all_records_move_to_a_new_store() -> None:
 
 
 @pytest.mark.parametrize("index", [0, 3, -1])
-@pytest.mark.parametrize("fault", ["missing", "truncated", "last byte", "first byte"])
+@pytest.mark.parametrize("fault", ["missing", "truncated", "record", "first byte"])
 @simulated
 async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, index: int) -> None:
     """KafScale/platform#112."""
@@ -229,7 +229,9 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
         point, key = await cluster.back_up(), cluster.objects()[index]
         data, modified_ms = cluster.stores.objects.pop(key)
         if fault != "missing":
-            data = {"truncated": data[:-20], "last byte": data[:-1] + b"x", "first byte": b"x" + data[1:]}[fault]
+            data = {"truncated": data[:-20], "record": data[:-3] + b"x" + data[-2:], "first byte": b"x" + data[1:]}[
+                fault
+            ]
             cluster.stores.objects[key] = data, modified_ms
         await restart(cluster)
         await cluster.fill(range(100, 120))
