@@ -53,6 +53,8 @@ spec:
             - --set=http.allowed.hosts=ottla.$(NAMESPACE).svc
           envFrom:
             - configMapRef: {name: ottla-settings}
+            # The credentials of a bucket, for backups and tiered storage.
+            - secretRef: {name: ottla-object-store, optional: true}
           env:
             - name: POD
               valueFrom:

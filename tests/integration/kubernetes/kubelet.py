@@ -86,7 +86,8 @@ class PodWorker:
 
     def run_pod(self) -> None:
         """Start the container, again whenever it exits, until the pod is deleted."""
-        environment = environment_of(self.pod, lambda name: self._api.get(f"{CORE}/configmaps/{name}"))
+        secrets = self._api.items(f"{CORE}/secrets")
+        environment = environment_of(self.pod, lambda name: self._api.get(f"{CORE}/configmaps/{name}"), secrets)
         self.sandbox.write_launcher(self.pod, environment, self._volumes.prepare_mounts(self.pod))
         self.sandbox.connect()
         self._report(is_started=False, is_ready=False)

@@ -1,6 +1,7 @@
 """Derives a container's environment, arguments and ports from a pod, as the kubelet does."""
 
 import re
+from base64 import b64decode
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -15,15 +16,19 @@ def container_of(pod: Resource) -> Resource:
     return container
 
 
-def environment_of(pod: Resource, config_map: Callable[[str], Resource]) -> dict[str, str]:
+def environment_of(pod: Resource, config_map: Callable[[str], Resource], secrets: list[Resource]) -> dict[str, str]:
     """Return the container's variables. config_map: returns the ConfigMap with a name."""
     container, metadata = container_of(pod), pod["metadata"]
     fields = {"metadata.name": metadata["name"], "metadata.namespace": metadata["namespace"]}
     fields["spec.nodeName"] = pod["spec"]["nodeName"]
     fields |= {f"metadata.labels['{name}']": value for name, value in metadata["labels"].items()}
     environment: dict[str, str] = {}
+    secret_data = {secret["metadata"]["name"]: secret["data"] for secret in secrets}
     for source in container["envFrom"]:
-        environment |= config_map(source["configMapRef"]["name"])["data"]
+        if "configMapRef" in source:
+            environment |= config_map(source["configMapRef"]["name"])["data"]
+        elif (name := source["secretRef"]["name"]) in secret_data or not source["secretRef"].get("optional"):
+            environment |= {key: b64decode(value).decode() for key, value in secret_data[name].items()}
     for variable in container["env"]:
         environment[variable["name"]] = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
     return environment

@@ -55,7 +55,7 @@ def second_pod(resources: list[Resource]) -> tuple[Resource, NodeConfig]:
     spec = template["spec"] | {"nodeName": "machine-7"}
     pod = {"metadata": {"name": "ottla-2", "namespace": NAMESPACE, "labels": labels}, "spec": spec}
     config_maps = {config_map["metadata"]["name"]: config_map for config_map in of_kind(resources, "ConfigMap")}
-    environment = environment_of(pod, config_maps.__getitem__)
+    environment = environment_of(pod, config_maps.__getitem__, [])
     assignments = [word.removeprefix("--set=") for word in arguments_of(pod, environment)[1:]]
     return pod, load(None, environment, assignments)
 

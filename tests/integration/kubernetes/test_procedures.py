@@ -182,6 +182,14 @@ def test_a_rollout_of_new_settings_outlasts_stale_dns_answers(tmp_path: Path) ->
 
 
 @in_own_namespaces
+def test_the_pods_get_the_credentials_of_a_bucket(tmp_path: Path) -> None:
+    with installed_cluster(tmp_path) as cluster:
+        (cluster.folder / "bucket.env").write_text("AWS_SECRET_ACCESS_KEY=hunter2\n")
+        cluster.follow("Backups")
+        assert cluster.run("kubectl exec ottla-1 -- printenv AWS_SECRET_ACCESS_KEY") == "hunter2\n"
+
+
+@in_own_namespaces
 def test_a_rollout_and_a_drain_wait_for_a_node_that_catches_up(tmp_path: Path) -> None:
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
         first, _, third = map(cluster.kubelet.latest_worker, PODS)
