@@ -55,7 +55,7 @@ class Version:
     """A source tree whose commands are run as a user would run them."""
 
     def __init__(self, tree: Path) -> None:
-        self._tree = tree
+        self.tree = tree
 
     @contextmanager
     def running(self, folder: Path) -> Iterator[tuple[list[dict[str, Any]], float]]:
@@ -96,14 +96,14 @@ class Version:
     def _ottla(self, *arguments: str) -> str:
         done = subprocess.run(
             [sys.executable, "-m", "ottla", *arguments],
-            cwd=self._tree,
-            env={**os.environ, "PYTHONPATH": str(self._tree)},
+            cwd=self.tree,
+            env={**os.environ, "PYTHONPATH": str(self.tree)},
             capture_output=True,
             text=True,
             check=False,
         )
         if done.returncode:
-            sys.exit(f"`ottla {' '.join(arguments)}` of {self._tree} failed: {done.stderr or done.stdout}")
+            sys.exit(f"`ottla {' '.join(arguments)}` of {self.tree} failed: {done.stderr or done.stdout}")
         return done.stdout
 
 

@@ -52,7 +52,7 @@ class ProcessCluster:
         """Start nothing yet. admin: librdkafka's settings with all rights. user: to be created; None if not secure."""
         self.client_settings: dict[str, Any] = {**(user.librdkafka_settings() if user else admin), **RECONNECT_QUICKLY}
         self.is_kafka = any("kafka.Kafka" in command for command in commands.values())
-        self._folder = folder
+        self.folder = folder
         self._commands = commands
         self._admin_settings = {**admin, **RECONNECT_QUICKLY}
         self._user = user
@@ -77,7 +77,7 @@ class ProcessCluster:
         """Start a node that is new or was killed, without waiting until it serves."""
         if node_id in self._processes:
             self._processes[node_id].wait()
-        with self._log(node_id).open("ab") as log:
+        with self.log_file(node_id).open("ab") as log:
             command = self._commands[node_id]
             self._processes[node_id] = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
@@ -91,8 +91,9 @@ class ProcessCluster:
             process.kill()
             process.wait()
 
-    def _log(self, node_id: int) -> Path:
-        return self._folder / f"node{node_id}.log"
+    def log_file(self, node_id: int) -> Path:
+        """Return the file with a node's output."""
+        return self.folder / f"node{node_id}.log"
 
     def _wait_for_brokers(self, settings: dict[str, Any]) -> None:
         admin, deadline_s = AdminClient(settings), time.perf_counter() + TIMEOUT_S
@@ -103,7 +104,7 @@ class ProcessCluster:
             except KafkaException:
                 pass
             time.sleep(0.05)
-        logs = (self._log(node_id).read_text(errors="replace")[-1000:] for node_id in self._commands)
+        logs = (self.log_file(node_id).read_text(errors="replace")[-1000:] for node_id in self._commands)
         raise RuntimeError("the cluster did not start; the logs of its nodes end with:\n" + "\n".join(logs))
 
 

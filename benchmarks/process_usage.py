@@ -24,3 +24,8 @@ def resident_mb(pid: int | None) -> float:
     """Return the resident memory of a process in MB. Raises FileNotFoundError as `cpu_s` does."""
     pages = int(Path(f"/proc/{pid}/statm").read_text(encoding="ascii").split()[1])
     return pages * os.sysconf("SC_PAGE_SIZE") / 2**20
+
+
+def peak_resident_mb(pid: int) -> float:
+    """Return the most resident memory that a process has had, in MB."""
+    return int(Path(f"/proc/{pid}/status").read_text(encoding="ascii").partition("VmHWM:")[2].split()[0]) / 1024

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from urllib.request import urlopen
 
 from obstore.exceptions import BaseError
 from obstore.store import S3Store
@@ -33,8 +34,9 @@ class SeaweedFs:
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
-        first_port = free_base_port(2 * len(_SERVICES), random.Random()) + 1
+        first_port = free_base_port(2 * len(_SERVICES) + 1, random.Random()) + 1
         self._ports = range(first_port, first_port + 2 * len(_SERVICES))
+        self._metrics_port = self._ports.stop
         self._process: subprocess.Popen[bytes] | None = None
         self._admin_secret = secrets.token_hex(16)
         self.url = f"s3://{BUCKET}"
@@ -53,6 +55,7 @@ class SeaweedFs:
         command = [program, "server", "-dir=.", "-ip=127.0.0.1", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0"]
         command += ["-master.peers=none", "-master.volumeSizeLimitMB=1000", "-volume.max=120"]
         command += [f"{option}={port}" for option, port in zip(options, self._ports, strict=True)]
+        command.append(f"-metricsPort={self._metrics_port}")
         log_path = self._folder / "log"
         with log_path.open("ab") as log:
             self._process = subprocess.Popen(
@@ -83,6 +86,11 @@ class SeaweedFs:
             yield
         finally:
             self._process.send_signal(signal.SIGCONT)
+
+    def count_requests(self) -> int:
+        """Return how many S3 requests the server has answered since its start."""
+        with urlopen(f"http://127.0.0.1:{self._metrics_port}/metrics") as page:
+            return sum(int(float(line.split()[-1])) for line in page if line.startswith(b"SeaweedFS_s3_request_total"))
 
     def _write_identities(self) -> None:
         # An administrator's write creates a missing bucket. Amazon's S3 never does, so clients get fewer rights.

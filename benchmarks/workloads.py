@@ -52,12 +52,13 @@ class Ack(NamedTuple):
 
 
 class SteadyProducer:
-    """Sends single records of 1 KB at STEADY_RATE, and times their acknowledgements."""
+    """Sends single records at STEADY_RATE, and times their acknowledgements."""
 
-    def __init__(self, cluster: ProcessCluster, topic: str, settings: dict[str, Any]) -> None:
+    def __init__(self, cluster: ProcessCluster, topic: str, settings: dict[str, Any], value_bytes: int = 1024) -> None:
         """Connect, and wait for the acknowledgement of a first record."""
         self.acks: list[Ack] = []
         self._topic = topic
+        self._value = os.urandom(value_bytes)
         self._producer = _producer(cluster, {"linger.ms": 0, **settings})
         self._send()
         self.flush()
@@ -90,7 +91,7 @@ class SteadyProducer:
             _raise_error(error, message)
             self.acks.append(Ack(sent_s, time.perf_counter()))
 
-        self._producer.produce(self._topic, bytes(1024), on_delivery=on_delivery)
+        self._producer.produce(self._topic, self._value, on_delivery=on_delivery)
 
 
 def build_load_generator(folder: Path) -> Path:

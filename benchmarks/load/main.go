@@ -2,6 +2,7 @@
 //
 //	load BOOTSTRAP TOPIC produce MILLISECONDS VALUE_BYTES
 //	load BOOTSTRAP TOPIC produce-keys MILLISECONDS VALUE_BYTES PRODUCERS
+//	load BOOTSTRAP TOPIC fill RECORDS VALUE_BYTES
 //	load BOOTSTRAP TOPIC consume RECORDS
 //
 // It prints the number of records that were acknowledged or received.
@@ -39,7 +40,8 @@ func connect(options ...kgo.Opt) *kgo.Client {
 	return client
 }
 
-func produce(topic string, duration time.Duration, size int, producers int, hasKeys bool) (records int) {
+// It sends for at least the duration, and at least minRecords.
+func produce(topic string, duration time.Duration, minRecords int, size int, producers int, hasKeys bool) (records int) {
 	client := connect(
 		kgo.ProducerLinger(5*time.Millisecond),
 		kgo.ProducerBatchMaxBytes(256<<10),
@@ -49,7 +51,7 @@ func produce(topic string, duration time.Duration, size int, producers int, hasK
 	value := make([]byte, size)
 	rand.Read(value)
 	onDelivery := func(_ *kgo.Record, err error) { check(err) }
-	for began := time.Now(); records%10 != 0 || time.Since(began) < duration; records++ {
+	for began := time.Now(); records < minRecords || records%10 != 0 || time.Since(began) < duration; records++ {
 		record := &kgo.Record{Topic: topic, Value: value}
 		if hasKeys {
 			record.Key = []byte(strconv.Itoa(records))
@@ -64,7 +66,7 @@ func produce(topic string, duration time.Duration, size int, producers int, hasK
 func produceKeys(topic string, duration time.Duration, size int, producers int) (records int) {
 	counts := make(chan int)
 	for range producers {
-		go func() { counts <- produce(topic, duration, size, producers, true) }()
+		go func() { counts <- produce(topic, duration, 0, size, producers, true) }()
 	}
 	for range producers {
 		records += <-counts
@@ -86,12 +88,14 @@ func main() {
 	debug.SetGCPercent(400)
 	switch topic := os.Args[2]; os.Args[3] {
 	case "produce":
-		fmt.Println(produce(topic, time.Duration(argument(4))*time.Millisecond, argument(5), 1, false))
+		fmt.Println(produce(topic, time.Duration(argument(4))*time.Millisecond, 0, argument(5), 1, false))
+	case "fill":
+		fmt.Println(produce(topic, 0, argument(4), argument(5), 1, true))
 	case "produce-keys":
 		fmt.Println(produceKeys(topic, time.Duration(argument(4))*time.Millisecond, argument(5), argument(6)))
 	case "consume":
 		fmt.Println(consume(topic, argument(4)))
 	default:
-		log.Fatalf("there is no command %s: use produce, produce-keys or consume", os.Args[3])
+		log.Fatalf("there is no command %s: use produce, fill, produce-keys or consume", os.Args[3])
 	}
 }
