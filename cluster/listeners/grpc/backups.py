@@ -20,6 +20,7 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import admin_pb2 as pb
 
 DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S = 60.0, 3600.0
+RESPONSE_S = 3.0
 NAME_LENGTH_MAX = 249
 """Errors repeat names, and must fit into a call's trailers."""
 
@@ -135,7 +136,8 @@ class GrpcBackups(GrpcTransactionAdmin):
 
 def _timeout_s(context: Context) -> float:
     """Stay below the caller's timeout, so that it still receives the reason for a failure."""
-    return min(0.9 * (context.time_remaining() or DEFAULT_TIMEOUT_S), LONGEST_TIMEOUT_S)
+    left_s = min(context.time_remaining() or DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S)
+    return max(left_s - RESPONSE_S, left_s / 2)
 
 
 def _restore_point(point: RestorePoint) -> pb.RestorePoint:

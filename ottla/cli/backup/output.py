@@ -1,6 +1,7 @@
 """Shows restore points, the state of the backup, and the progress of a restore."""
 
 import asyncio
+import sys
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
@@ -94,4 +95,5 @@ class _RestoreWatch:
         if problems and now_s >= self._quiet_until_s:
             self._quiet_until_s = now_s + REMINDER_S
             for problem in problems:
-                echo(as_line(f"ottla: still waiting: {problem}"), err=True)
+                # Unlike `echo`, this passes through the progress bar, which prints it above itself.
+                sys.stderr.write(f"ottla: still waiting: {as_line(problem)}\n")

@@ -1,7 +1,6 @@
 """Fetches partitions from their current leaders, and buffers the records."""
 
 import asyncio
-import logging
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -29,11 +28,9 @@ from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartiti
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.records.stream import UnreadableBatchError, decode_batches
+from ottla.retries.outage import Outage
 from ottla.v1 import log_pb2 as pb
 
-log = logging.getLogger("ottla")
-
-WARNING_INTERVAL_S = 30.0
 REFRESH_PAUSE_S = 0.03
 REFRESH_PAUSE_MAX_S = 0.3
 
@@ -105,7 +102,7 @@ class PartitionReader:
         self._links: dict[int, FetchLink] = {}
         self._chunks: deque[_Chunk] = deque()
         self._subscriptions = 0
-        self._next_warning_s = 0.0
+        self._storage_outage = Outage("records cannot be read")
         self._lost = asyncio.Event()
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
@@ -308,16 +305,12 @@ class PartitionReader:
         elif not error.retriable:
             self.fail(error)
         elif error.code == ErrorCode.KAFKA_STORAGE_ERROR:
-            self._report_storage_error(where, position.next_offset, error)
+            # A missing or damaged object is retried like an outage, but needs an operator.
+            self.last_error = error
+            reason = ClientError(f"offset {position.next_offset} of {where.topic}-{where.partition}: {error}")
+            self._storage_outage.failed(reason, asyncio.get_running_loop().time())
         self._view.learn(*where, error)
         self._lost.set()
-
-    def _report_storage_error(self, where: TopicPartition, offset: int, error: BrokerError) -> None:
-        """A missing or damaged object is retried like an outage, but needs an operator."""
-        self.last_error, now_s = error, asyncio.get_running_loop().time()
-        if now_s >= self._next_warning_s:
-            self._next_warning_s = now_s + WARNING_INTERVAL_S
-            log.warning("%s-%d cannot be read at offset %d, retrying: %s", *where, offset, error)
 
     def _broken(self, link: FetchLink, error: Exception) -> None:
         self.last_error = error
