@@ -1,4 +1,4 @@
-"""Tiered storage, with the bugs that other systems have shipped (docs/bugs.md)."""
+"""Tiered storage, with the bugs that other systems have shipped."""
 
 import asyncio
 from collections import Counter
