@@ -35,6 +35,7 @@ class CutStep(Struct, frozen=True, tag=True):
     hold: LeaderEpochs
     note: LeaderEpochs
     is_first: bool
+    awaits_markers: bool
 
 
 class CollectCut(Struct, frozen=True, tag=True):

@@ -30,7 +30,7 @@ def _has_diverged(partition: Partition, unclean_epoch: int) -> bool:
     log, remote = partition.log, partition.remote
     return (
         bool(remote.chains)
-        and not remote.is_downloading
+        and remote.last_epoch >= 0
         and 0 <= log.epoch_at(log.log_end_offset - 1) < unclean_epoch
         and log.epoch_at(remote.end_offset - 1) not in (-1, remote.last_epoch)
     )

@@ -45,13 +45,15 @@ class Kind(Enum):
 
 
 STEPS: tuple[tuple[Kind | None, tuple[Kind, ...]], ...] = (
+    (None, ()),
     (Kind.TRANSACTIONS, ()),
     (Kind.DEAD_LETTERS, (Kind.OFFSETS,)),
     (None, (Kind.RETRY_LOGS,)),
     (None, (Kind.DELAYS,)),
     (None, (Kind.DEAD_LETTERS, Kind.OTHER)),
 )
-"""What each step holds, and what it notes."""
+"""What each step holds, and what it notes. The first two wait for markers: the first finds a node or a transaction
+that is stuck before anything is held."""
 _INTERNAL = {TRANSACTIONS_TOPIC: Kind.TRANSACTIONS, OFFSETS_TOPIC: Kind.OFFSETS, DELAYS_TOPIC: Kind.DELAYS}
 _SUFFIXES = {RETRY_LOG: Kind.RETRY_LOGS, DEAD_LETTERS: Kind.DEAD_LETTERS}
 
@@ -109,7 +111,7 @@ class ConsistentCut:
     async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
         """A partition that is created after its step is empty in the restore point."""
         image = await self._current_image()
-        steps = {node_id: CutStep(self._cut_id, [], [], is_first) for node_id in self._brokers}
+        steps = {node_id: CutStep(self._cut_id, [], [], is_first, not noted) for node_id in self._brokers}
         async for topic in in_slices(image.topics_by_id.values()):
             kind = _INTERNAL.get(topic.name) or _SUFFIXES.get(topic.name.rpartition(".")[2], Kind.OTHER)
             for number, registration in topic.partitions.items() if kind is held or kind in noted else ():

@@ -14,9 +14,11 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 
 HOLD_S = 3.0
 """High watermarks are released after this time, and the cut fails. It is below the timeout of a commit."""
+MARKERS_MS = 2500
 PIN_MS = 60_000
 """Deleted records stay on the disk for at most this long because a cut needs them."""
 ABANDONED_S = 15.0
@@ -78,7 +80,7 @@ class LeaderCuts:
         return is_needed and self._node.clock.now_ms() < cut.began_ms + PIN_MS
 
     async def take_step(self, step: CutStep) -> None:
-        """Hold and note high watermarks. The first step returns when all committed transactions have their markers."""
+        """Hold and note high watermarks."""
         if step.is_first:
             self._release()
             cut = self.current = Cut(step.cut_id, self._node.clock.now_ms())
@@ -94,12 +96,8 @@ class LeaderCuts:
             self._held.append((partition, state))
         async for identity, leader_epoch in in_slices(step.note):
             self._note(cut, identity, leader_epoch)
-        while step.is_first and step.hold:
-            # The pause comes first: a coordinator applies a decision one iteration after its commit.
-            await asyncio.sleep(POLL_S)
-            self._require(step.cut_id)
-            if not any(self._awaits_markers(identity.partition) for identity, _ in step.hold):
-                return
+        if step.awaits_markers:
+            await self._until_markers()
 
     def _note(self, cut: Cut, identity: TopicIdPartition, leader_epoch: int) -> None:
         partition = self._node.replicas.partitions.get(identity)
@@ -129,12 +127,22 @@ class LeaderCuts:
             raise BackupError(f"the new leader of {partition.name} waits for its in-sync replicas")
         return partition, state
 
-    def _awaits_markers(self, number: int) -> bool:
-        coordinator = self._node.transactions.runtime.shard_at(number).require_loaded()
-        return any(
-            metadata.state.is_commit and coordinator.latest(transactional_id) is metadata
-            for transactional_id, metadata in coordinator.open.items()
-        )
+    async def _until_markers(self) -> None:
+        """Wait for the markers of the transactions that are committed by now."""
+        # A coordinator applies a decision one iteration after its commit.
+        await asyncio.sleep(0)
+        runtime, deadline_ms = self._node.transactions.runtime, self._node.clock.now_ms() + MARKERS_MS
+        led = [
+            partition.identity.partition
+            for partition in self._node.replicas.led()
+            if partition.topic == TRANSACTIONS_TOPIC
+        ]
+        for coordinator in [runtime.shard_at(number).require_loaded() for number in led]:
+            for transactional_id, metadata in list(coordinator.open.items()):
+                while metadata.state.is_commit and coordinator.latest(transactional_id) is metadata:
+                    if self._node.clock.now_ms() > deadline_ms:
+                        raise BackupError("a committed transaction lacks markers: check its partitions' replicas")
+                    await asyncio.sleep(POLL_S)
 
     async def collect(self, cut_id: str) -> list[tuple[TopicIdPartition, RemoteLog]]:
         """Release the high watermarks, and return partitions that were uploaded since the last call."""

@@ -187,8 +187,8 @@ class LeaderScheduler:
         if expired > partition.uploaded_offset:
             jobs.append(Job.UPLOAD)
         if local.config.compacts and local.log_start_offset <= remote.start_offset:
-            cost_bytes = remote.size_bytes + OBJECT_COST_BYTES * sum(chain.objects for chain in remote.chains)
-            if cost_bytes > 2 * local.size_bytes + WASTE_BYTES_MIN:
+            surplus = sum(chain.objects for chain in remote.chains) - len(local.segments) // uploads.OBJECT_CHUNKS_MAX
+            if remote.size_bytes + OBJECT_COST_BYTES * surplus > 2 * local.size_bytes + WASTE_BYTES_MIN:
                 jobs.append(Job.REPLACE)
         if not jobs:
             progress.retention_ms = now_ms + self._node.config.log_retention_check_interval_ms

@@ -12,6 +12,7 @@ import pytest
 from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
+from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.object_storage.leaders.cuts import HOLD_S
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.security.authentication.passwords import password_changes
@@ -132,7 +133,7 @@ async def test_a_restored_topic_serves_before_anything_is_downloaded() -> None:
             assert (status.sources, status.source_bytes) == ([URL], point.size_bytes)
 
 
-@ALL_STEPS
+@pytest.mark.parametrize("step", range(1, len(STEPS)))
 @simulated
 async def test_a_transaction_that_commits_during_a_cut_is_aborted_with_its_offsets(step: int) -> None:
     async with backed_up_cluster() as source:
@@ -163,8 +164,7 @@ async def test_a_cut_waits_for_the_markers_of_a_committed_transaction(monkeypatc
         await source.create({})
         producer = await RawProducer(source, is_v2=True).init()
         await producer.send("committed")
-        await producer.end(commit=True)
-        await source.back_up()
+        await back_up_during(source, 0, lambda: producer.end(commit=True))
         async with restored(source) as cluster:
             assert await cluster.read() == {0: "committed"}
 
@@ -184,7 +184,7 @@ async def test_a_cut_fails_if_a_transaction_could_commit_meanwhile(fault: str) -
         producer = await RawProducer(source, is_v2=True).init()
         await producer.send("open")
         with pytest.raises(BackupError, match=fault):
-            await back_up_during(source, 1, commit, 2 * HOLD_S)
+            await back_up_during(source, 2, commit, 2 * HOLD_S)
 
 
 @ALL_STEPS
@@ -459,3 +459,30 @@ async def test_a_new_store_needs_the_metadata_level_and_the_right_to_alter_the_c
             with pytest.raises(OttlaError, match=reason):
                 await cluster.configure({"remote.storage.url": "s3://attacker"}, None)
         assert not cluster.stores.requests
+
+
+@simulated
+async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.create({"min.insync.replicas": "3"})
+        producer = await RawProducer(cluster, is_v2=True, name="stuck").init()
+        await producer.send("v")
+        await cluster.back_up()
+        await cluster.kill(cluster.replica().leader().replicas[1])
+        await producer.end(commit=True)
+        attempt = asyncio.ensure_future(cluster.broker.object_storage.create_restore_point(10))
+        await until(lambda: attempt.done() or cluster.replica(TRANSACTIONS_TOPIC).leader().is_held, LIMIT_S, "the end")
+        with pytest.raises(OttlaError):
+            attempt.result()
+
+
+@simulated
+async def test_a_backup_of_many_small_segments_is_not_replaced_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(uploads, "OBJECT_CHUNKS_MAX", 2)
+    async with backed_up_cluster() as cluster:
+        await cluster.create(COMPACTED | {"segment.bytes": "100", "min.compaction.lag.ms": "1000000"})
+        await cluster.fill(range(100))
+        await cluster.back_up()
+        version = cluster.replica().remote.version
+        await asyncio.sleep(10)
+        assert cluster.replica().remote.version <= version + 1
