@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from ottla.client.consumer import Consumer as Consumer
     from ottla.client.errors import AuthenticationError as AuthenticationError
     from ottla.client.errors import BrokerError as BrokerError
+    from ottla.client.errors import ClaimCheckError as ClaimCheckError
     from ottla.client.errors import ClientError as ClientError
     from ottla.client.errors import DeliveryTimeoutError as DeliveryTimeoutError
     from ottla.client.errors import NoBrokerError as NoBrokerError
@@ -75,6 +76,7 @@ _HOMES = {
     "ReplyError": "ottla.app.handlers.errors",
     "AuthenticationError": "ottla.client.errors",
     "BrokerError": "ottla.client.errors",
+    "ClaimCheckError": "ottla.client.errors",
     "ClientConfig": "ottla.client.security.client_config",
     "ClientConfigError": "ottla.client.security.client_settings",
     "ClientError": "ottla.client.errors",

@@ -54,3 +54,4 @@ SNAPSHOT_HEADER = Format("metadata snapshot")
 # Clients write these, so each record names its version.
 RETRY_LOG_RECORD = Format("retry log record")
 DEAD_LETTER_RECORD = Format("dead letter")
+CLAIM_CHECK = Format("claim check")

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 from time import perf_counter_ns
 
 from ottla.app.handlers.batch_handler import BatchHandler, Untried, WholeBatchError
@@ -27,7 +28,7 @@ class BatchExecutor(TaskExecutor):
         """route: the topic's route, which has a single handler."""
         self._dispatcher = dispatcher
         self._route = route
-        self._handler = handler
+        self._handler = partial(handler.call, wrap=route.wrap)
         self._most = route.settings.batch
         self._alone: HandlerCall | None = None
         super().__init__()
@@ -119,7 +120,7 @@ class BatchExecutor(TaskExecutor):
         began_ns = perf_counter_ns()
         try:
             with tracing.processing(dispatcher.source.group, messages) as failed:
-                errors = await self._handler.call(messages, self._route.wrap)
+                errors = await self._route.large_values.call_batch(self._handler, messages)
                 failed += [_original(each) for each in errors if each is not None]
             await clear_cancellation()
         except BaseException:

@@ -171,7 +171,16 @@ class PartitionWorkers:
     def _worker(
         self, where: TopicPartition, takers: Sequence[HandlerSubscription], lease: PartitionLease, state: HandlerState
     ) -> PartitionWorker:
-        route = Route(where.topic, takers, self._middleware, self._answers, self._commits, lease, state)
+        route = Route(
+            where.topic,
+            takers,
+            self._middleware,
+            self._answers,
+            self._commits,
+            lease,
+            state,
+            self._cluster.large_values,
+        )
         step = route.settings.step
         dead_letters = (
             self.dead_letters if step is None else NextTopic(self._cluster.logs, self._group, step, self._cluster.clock)

@@ -5,6 +5,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from re import Pattern
 from typing import Protocol
 
+from ottla.app.large_values import LargeValues
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.record import Record
@@ -90,6 +91,11 @@ class ClusterPort(Protocol):
     @property
     def clock(self) -> AppClock:
         """The clock for retries and schedules."""
+        ...
+
+    @property
+    def large_values(self) -> LargeValues:
+        """Resolves claim checks."""
         ...
 
     async def open(self) -> None:

@@ -9,6 +9,7 @@ from ottla.app.handlers.errors import NoReplyError, ReplyError
 from ottla.app.ports import ClusterPort
 from ottla.app.replies import CORRELATION, FAILURE, REPLY_PARTITION, REPLY_TOPIC
 from ottla.app.value_publisher import ValuePublisher
+from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.payloads.decoding import Decoder
 from ottla.records.record import Record
 from ottla.retries import topic_names
@@ -34,7 +35,7 @@ class RequestReply:
         self._reading: asyncio.Task[None] | None = None
 
     async def call(self, topic: str, value: Any, key: bytes | str | None, answer: Decoder, timeout_s: float) -> Any:
-        """Send a request and return the decoded reply. Raises NoReplyError, ReplyError and PayloadError."""
+        """Send a request and return its reply. Raises NoReplyError, ReplyError, PayloadError and ClaimCheckError."""
         async with self._beginning:
             if self._reading is None or self._reading.done():
                 await self._open_reply_topic()
@@ -47,7 +48,10 @@ class RequestReply:
                 reply = await found
                 if failure := dict(reply.headers).get(FAILURE):
                     raise ReplyError(f"the request to {topic} has failed: {failure.decode(errors='replace')}")
-                return await answer.decode(reply.value)
+                data = reply.value
+                if has_claim_check(reply):
+                    data, _ = await self._cluster.large_values.store.download(self._topic, reply)
+                return await answer.decode(data)
         except TimeoutError:
             raise NoReplyError(
                 f"no reply to the request to {topic} within {timeout_s:g} s; a handler with listen(..., reply=True) "

@@ -13,10 +13,12 @@ from ottla.app.handlers.handler import Handler
 from ottla.app.handlers.lease import PartitionLease, UnacknowledgedError
 from ottla.app.handlers.message import Message
 from ottla.app.handlers.outcome import batch_failure, drops, failure, is_shutdown, reason
+from ottla.app.large_values import LargeValues
 from ottla.app.monitoring.handler_state import HandlerState
 from ottla.app.replies import FAILURE, ReplyAddress
 from ottla.app.subscriptions import Filter, HandlerSubscription
 from ottla.app.value_publisher import ValuePublisher
+from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.tracing.context import tracing
 from ottla.errors import OttlaError
 from ottla.records.record import Record
@@ -47,12 +49,14 @@ class Route:
         commits: CommitSchedule,
         lease: PartitionLease,
         state: HandlerState,
+        large_values: LargeValues,
     ) -> None:
         """subscriptions: those of this topic, at least one."""
         self.topic = topic
         self.lease = lease
         self.counts = state.counts
         self.limiter = state.limiter
+        self.large_values = large_values
         self._state = state
         self._subscriptions = subscriptions
         self._unfiltered = subscriptions[0] if subscriptions[0].filter is None else None
@@ -100,7 +104,10 @@ class Route:
         try:
             if record.headers or tracing.spans is not None:
                 with tracing.processing(dispatcher.source.group, [message]):
-                    await self._call(message)
+                    if has_claim_check(message):
+                        await self.large_values.call(self._call, message)
+                    else:
+                        await self._call(message)
             else:
                 await self._call(message)
         except UnacknowledgedError:

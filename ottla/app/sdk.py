@@ -6,14 +6,17 @@ from collections.abc import Awaitable, Mapping, Sequence
 from re import Pattern
 from typing import Literal
 
+from ottla.app.handlers.lease import check_lease
+from ottla.app.large_values import LargeValues
 from ottla.app.lifecycle import group_ownership
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.sdk_logs import SdkLogs
 from ottla.client.admin import Admin
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.consumer import Consumer
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
-from ottla.client.producer import LIMIT_RAISED_TO
+from ottla.client.record_limits import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.clock import wall_ms
@@ -74,6 +77,7 @@ class SdkCluster:
         self._admin = Admin(bootstrap)
         self.logs = SdkLogs(bootstrap, self._admin)
         self.clock = SdkClock()
+        self.large_values = LargeValues(ValueStore(self.logs.config))
 
     async def open(self) -> None:
         """Connect the clients. Raises NoBrokerError."""
@@ -98,6 +102,7 @@ class SdkCluster:
             self._bootstrap,
             group_id=group,
             enable_auto_commit=False,
+            resolve_claim_checks=False,
             auto_offset_reset=self._reset,
             max_buffer_bytes=max(1, self._fetch_bytes // max(1, brokers)),
             # A new coordinator waits this long for members that died just before it took over.
@@ -112,11 +117,16 @@ class SdkCluster:
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None
     ) -> Awaitable[object]:
         """Queue a record in the producer."""
+        value, headers = record.value, record.headers
+        if self.large_values.store.url:
+            value, headers = await self.logs.producer.store_if_large(topic, record.key, value, headers)
+            # The handler may have lost its partition during the upload.
+            check_lease()
         return await self.logs.producer.send(
             topic,
-            record.value,
+            value,
             key=record.key,
-            headers=record.headers,
+            headers=headers,
             partition=partition,
             deliver_at=None if due is None else due.deliver_at,
             delay=None if due is None else due.delay_s,

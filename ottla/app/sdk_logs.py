@@ -86,6 +86,7 @@ class SdkLogs:
         self._compressing: Producer | None = None
         self._admin = admin
         self._view = ClusterView(bootstrap)
+        self.config = self._view.config
         self.producer = self._new_producer()
         self._consumer = self._new_consumer()
         self._tails: dict[TopicPartition, SdkLogReader] = {}
@@ -97,10 +98,12 @@ class SdkLogs:
         producer = Producer(self._bootstrap, linger_ms=0, compression=compression)
         # The retry log and the dead letters keep the trace context of their records.
         producer.is_traced = False
+        # Readers would refuse a value that is stored under the name of a copy's topic.
+        producer.stores_large_values = False
         return producer
 
     def _new_consumer(self) -> Consumer:
-        return Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES)
+        return Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES, resolve_claim_checks=False)
 
     async def open(self) -> None:
         """Connect. May be called again after it has raised an error."""

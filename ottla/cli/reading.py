@@ -8,6 +8,7 @@ from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.security.client_config import has_claim_check_url
 
 POLL_S = 0.1
 """A poll that reaches the end over markers or aborted records returns only after this time."""
@@ -41,7 +42,13 @@ async def read_with_group(
     show: Callable[[ConsumerRecord], None],
 ) -> None:
     """Show the records of a group member's partitions, and commit them. Raises OttlaError."""
-    async with Consumer(bootstrap, group_id=group, isolation_level=isolation_level, max_block_s=5.0) as consumer:
+    async with Consumer(
+        bootstrap,
+        group_id=group,
+        isolation_level=isolation_level,
+        max_block_s=5.0,
+        resolve_claim_checks=has_claim_check_url(),
+    ) as consumer:
         await consumer.subscribe([topic])
         left = max_messages
         async for record in consumer:
@@ -65,7 +72,9 @@ async def read(
     show: Callable[[ConsumerRecord], None],
 ) -> None:
     """Show records until `max_messages`, or with `exit_at_end` up to the current end. Raises OttlaError."""
-    async with Consumer(bootstrap, isolation_level=isolation_level, max_block_s=5.0) as consumer:
+    async with Consumer(
+        bootstrap, isolation_level=isolation_level, max_block_s=5.0, resolve_claim_checks=has_claim_check_url()
+    ) as consumer:
         where = await _chosen(consumer, topic, partitions)
         ends = {
             each: found.offset

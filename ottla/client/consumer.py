@@ -9,6 +9,7 @@ from types import TracebackType
 from typing import Self, TypeVar, get_args
 
 from ottla.client.background import Background
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import ClientError, ClosedError, NoBrokerError
@@ -54,11 +55,13 @@ class Consumer:
         isolation_level: IsolationLevel = "read_committed",
         max_buffer_bytes: int = 8 * 1024 * 1024,
         max_block_s: float = 60,
+        resolve_claim_checks: bool = True,
         rng: random.Random | None = None,
     ) -> None:
         """`auto_offset_reset`: where to start when the group has no committed position or the position is no longer in
         the log. `max_buffer_bytes`: the maximum size of the buffered records of each broker. `isolation_level`:
-        "read_uncommitted" also returns the records of open and aborted transactions.
+        "read_uncommitted" also returns the records of open and aborted transactions. `resolve_claim_checks`: False
+        returns the claim checks of large values, instead of downloading the values.
 
         The settings for groups have Kafka's names and meanings. `group_instance_id` makes a static member, which may be
         absent for the session timeout without a rebalance. `group_remote_assignor` (uniform or range) selects how the
@@ -83,6 +86,7 @@ class Consumer:
             rng=rng,
             committed=self._committed,
             isolation_level=isolation_level,
+            values=ValueStore(self._view.config) if resolve_claim_checks else None,
         )
         self._group: GroupSession | None = None
         self._leaving = self._closed = False

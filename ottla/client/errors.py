@@ -151,6 +151,17 @@ class RecordTooLargeError(ClientError):
     code = ErrorCode.MESSAGE_TOO_LARGE
 
 
+class ClaimCheckError(ClientError):
+    """A large value cannot be stored or read. It is `retriable` if the object store is unavailable or denies access,
+    but not if the value is missing or damaged, or its claim check is refused.
+    """
+
+    def __init__(self, message: str, *, retriable: bool = False) -> None:
+        super().__init__(message)
+        self.retriable = retriable
+        self.code = ErrorCode.KAFKA_STORAGE_ERROR if retriable else ErrorCode.INVALID_RECORD
+
+
 class NoPartitionError(ClientError):
     """The topic has no partition with that number."""
 
@@ -171,7 +182,7 @@ class NoOffsetError(ClientError):
 
 
 class UnreadableRecordsError(ClientError):
-    """Records of a partition cannot be decoded, because their producer has encoded them incorrectly. The consumer stays
+    """Records of a partition are encoded incorrectly, or a large value is missing or refused. The consumer stays
     at this position and raises the error again until the program calls `seek`; `next_offset` is the first offset after
     them.
     """

@@ -11,6 +11,7 @@ from typing import Literal, Self
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery, RecordMetadata
 from ottla.client.channels import BrokerChannels, process_channels
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.delayed.sender import DelayedSender, NewDelayed
@@ -26,6 +27,7 @@ from ottla.client.errors import (
 from ottla.client.forks import process
 from ottla.client.partitioner import StickyPartitioner
 from ottla.client.randomness import new_random
+from ottla.client.record_limits import may_exceed, too_large
 from ottla.client.records import BYTES, checked_headers_size, no_bytes
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.sender import Sender, SenderSettings
@@ -44,8 +46,6 @@ from ottla.v1 import log_pb2 as pb
 
 CompressionName = Literal["none", "gzip", "snappy", "lz4", "zstd"]
 METADATA_PAUSE_S = 0.05
-LIMIT_RAISED_TO = 15 << 20
-"""The maximum value of a topic's max.message.bytes."""
 
 OUTDATED = (NoPartitionError, RecordTooLargeError)
 """Errors that may be based on old metadata: the topic may have more partitions or a higher limit by now."""
@@ -121,6 +121,9 @@ class Producer:
             self.unreported.end()
         self.is_traced = True
         """Whether `send` adds the current trace context."""
+        self._values = ValueStore(self._view.config)
+        self.stores_large_values = bool(self._values.url)
+        """Whether `send` replaces a value that is too large for its topic with a claim check."""
 
     @property
     def channels(self) -> BrokerChannels | None:
@@ -199,13 +202,14 @@ class Producer:
         deliver_at: datetime | None = None,
         delay: Duration | None = None,
     ) -> Delivery:
-        """Queue a record and return its future. Waits only for the topic's metadata and for buffer space.
+        """Queue a record and return its future. Waits only for the topic's metadata, for buffer space, and for the
+        upload of a value that is too large for the topic, if `claim.check.url` is set.
 
         `deliver_at`, a time with a time zone, or `delay`, in seconds, a timedelta or text such as "5m": no consumer
         sees the record before then. Its future completes when the cluster has stored the record, with the offset -1.
 
-        Raises BrokerError (unknown topic), BufferFullError, RecordTooLargeError, NoPartitionError, ClosedError, and
-        TypeError for anything but bytes. The record is then not queued, and others are not affected.
+        Raises BrokerError (unknown topic), BufferFullError, RecordTooLargeError, NoPartitionError, ClosedError,
+        ClaimCheckError, and TypeError for anything but bytes. The record is then not queued; others are not affected.
         """
         if self._transactions is not None:
             raise outside_transaction(topic)
@@ -214,6 +218,9 @@ class Producer:
         # This is `is_active` without a call.
         if self.is_traced and (tracing.spans is not None or RECEIVED.get()):
             headers = tracing.headers(topic, headers)
+            size = self.checked_size(key, value, headers)
+        if self.stores_large_values and self.may_be_too_large(topic, size):
+            value, headers = await self.store_if_large(topic, key, value, headers)
             size = self.checked_size(key, value, headers)
         # Most records need not wait, and a coroutine for each of them would cost processor time.
         if topic in self._view.topics and self.used_memory < self.buffer_memory:
@@ -238,8 +245,25 @@ class Producer:
         if self.is_traced and tracing.is_active:
             headers = tracing.headers(topic, headers)
             size = self.checked_size(key, value, headers)
+        if self.stores_large_values and self.may_be_too_large(topic, size):
+            value, headers = await self.store_if_large(topic, key, value, headers)
+            size = self.checked_size(key, value, headers)
         await self._wait_until_fits(topic, partition, size)
         return partial(self._append, topic, size, key, value, partition, headers, timestamp_ms, None)
+
+    def may_be_too_large(self, topic: str, size: int) -> bool:
+        """Internal: return False if a record is known to fit into its topic."""
+        view = self._view.topics.get(topic)
+        return view is None or may_exceed(view.max_message_bytes, size)
+
+    async def store_if_large(
+        self, topic: str, key: bytes | None, value: bytes | None, headers: Sequence[Header]
+    ) -> tuple[bytes | None, Sequence[Header]]:
+        """Internal: return the value and headers to send, with a claim check if they need one. Raises like `send`."""
+        await self.partitions_for(topic)
+        if value and self.may_be_too_large(topic, self.checked_size(key, value, headers)):
+            return await self._values.upload(topic, value, headers)
+        return value, headers
 
     async def _wait_until_fits(self, topic: str, partition: int | None, size: int) -> None:
         if topic not in self._view.topics:
@@ -304,10 +328,7 @@ class Producer:
             )
         limit = view.max_message_bytes
         if limit and self._plain and size + HEADER_BYTES > limit:
-            raise RecordTooLargeError(
-                f"a record of {size} bytes is larger than {limit}, the limit of {topic}: make it smaller or compress it"
-                + _raised_limit(topic, size)
-            )
+            raise too_large(topic, limit, size)
 
     def _append(
         self,
@@ -469,11 +490,3 @@ def _check_settings(acks: str, compression: str, idempotent: bool | None, transa
         raise ClientError(f"an idempotent producer needs acks='all', not {acks!r}")
     if transactional_id is not None and (acks != "all" or idempotent is False):
         raise ClientError(f"transactions do not work with acks={acks!r} and idempotent={idempotent}; omit both")
-
-
-def _raised_limit(topic: str, size: int) -> str:
-    """Return a command that raises the limit for a record, in whole KiB: a batch adds lengths, a header and a time."""
-    if size > LIMIT_RAISED_TO:
-        return ""
-    needed = (size // 1024 + 2) * 1024
-    return f", or raise the limit with `ottla topics alter {topic} --config max.message.bytes={needed}`"

@@ -4,6 +4,7 @@ import asyncio
 import logging
 from collections.abc import Sequence
 from datetime import UTC, datetime
+from itertools import takewhile
 
 import msgspec
 
@@ -51,6 +52,9 @@ class OutboxBatch:
         except ClientError as unavailable:
             self._closed.add(rows[0].topic, unavailable)
             return
+        if self._producer.stores_large_values:
+            # A row that needs an upload is sent alone, because later rows would overtake it.
+            rows = list(takewhile(self._fits_topic, rows)) or rows[:1]
         # A batch is refused as a whole, even if only one record is the reason.
         doubtful = [
             row for row, error in zip(rows, await self._deliver(*rows), strict=True) if self._is_refused(row, error)
@@ -65,6 +69,11 @@ class OutboxBatch:
                     "record %d of ottla_outbox was refused and stays there; set its error to NULL to send it again: %s",
                     *(row.id, error),
                 )
+
+    def _fits_topic(self, row: Waiting) -> bool:
+        # Headers are less than twice as large in a record as in JSON.
+        size = len(row.key or b"") + len(row.value or b"") + 2 * len(row.headers)
+        return not self._producer.may_be_too_large(row.topic, size)
 
     async def _deliver(self, *rows: Waiting) -> list[OttlaError | None]:
         return await asyncio.gather(*map(self._deliver_one, rows))

@@ -75,7 +75,7 @@ class Clients:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         with brokers():
-            reader = Consumer(self._bootstrap)
+            reader = Consumer(self._bootstrap, resolve_claim_checks=False)
         async with reader as consumer:
             partitions = await consumer.partitions_of(topic)
             ends = (await bounds(self.admin, partitions))[1] if count is None else {}

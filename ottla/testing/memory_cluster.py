@@ -8,6 +8,8 @@ from collections.abc import Awaitable, Generator, Iterable, Mapping, Sequence
 from typing import Any
 from uuid import uuid4
 
+from ottla.app.large_values import LargeValues
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.records.key_partition import partition_for_key
@@ -135,6 +137,7 @@ class MemoryCluster:
     """Implements both the cluster and the logs of an app. Topics are created on first use."""
 
     def __init__(self) -> None:
+        self.large_values = LargeValues(ValueStore(None))
         self.clock = ManualClock()
         self.topics: defaultdict[str, list[MemoryPartition]] = defaultdict(lambda: [MemoryPartition()])
         self.committed: dict[str, dict[TopicPartition, OffsetAndMetadata]] = defaultdict(dict)

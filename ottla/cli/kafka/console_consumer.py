@@ -92,12 +92,13 @@ def kafka_console_consumer(context: typer.Context) -> None:
 
 async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> int:
     from ottla.client.consumer import Consumer
+    from ottla.client.security.client_config import has_claim_check_url
 
     if asked.topic is not None and asked.allows_new:
         await make_missing(listeners, asked.topic)
     count = 0
     try:
-        async with Consumer(listeners, **settings) as consumer:
+        async with Consumer(listeners, resolve_claim_checks=has_claim_check_url(), **settings) as consumer:
             await _start_consuming(consumer, asked, settings["group_id"])
             timeout_s = asked.timeout_ms / 1000 if asked.timeout_ms else 3600.0
             while asked.max_messages is None or count < asked.max_messages:

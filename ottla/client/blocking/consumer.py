@@ -37,6 +37,7 @@ class Consumer:
         isolation_level: IsolationLevel = "read_committed",
         max_buffer_bytes: int = 8 * 1024 * 1024,
         max_block_s: float = 60,
+        resolve_claim_checks: bool = True,
         rng: random.Random | None = None,
     ) -> None:
         async def start() -> AsyncConsumer:
@@ -57,6 +58,7 @@ class Consumer:
                 isolation_level=isolation_level,
                 max_buffer_bytes=max_buffer_bytes,
                 max_block_s=max_block_s,
+                resolve_claim_checks=resolve_claim_checks,
                 rng=rng,
             ).start()
 

@@ -97,7 +97,7 @@ class Producer:
     ) -> "Future[RecordMetadata]":
         """Queue a record. Its future returns the partition and offset.
 
-        Waits like `ottla.Producer.send`, for the topic's metadata and for buffer space, and raises the same errors.
+        Waits like `ottla.Producer.send`, and raises the same errors.
         """
         if self._is_transactional:
             raise outside_transaction(topic)
@@ -118,6 +118,10 @@ class Producer:
             headers = tracing.headers(topic, headers)
         if not self._producer.knows(topic):
             background.run_blocking(self._producer.learn_of(topic))
+        if self._producer.stores_large_values:
+            size = self._producer.checked_size(key, value, headers)
+            if self._producer.may_be_too_large(topic, size):
+                value, headers = background.run_blocking(self._producer.store_if_large(topic, key, value, headers))
         try:
             return self._records.send(topic, key, value, partition, headers, timestamp_ms, due)
         except OUTDATED:

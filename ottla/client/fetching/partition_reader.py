@@ -11,11 +11,14 @@ import grpc.aio
 import msgspec
 
 from ottla.client.background import Background
+from ottla.client.claim_checks.claim_check import has_claim_check
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import (
     DENIALS,
     AuthenticationError,
     BrokerError,
+    ClaimCheckError,
     ClientError,
     NoBrokerError,
     NoOffsetError,
@@ -23,6 +26,7 @@ from ottla.client.errors import (
 )
 from ottla.client.fetching.fetch_link import FetchLink
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
+from ottla.client.fetching.value_download import ValueDownload
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
@@ -76,7 +80,7 @@ class _Chunk(msgspec.Struct):
 
 class PartitionReader:
     """Fetches the assigned partitions. `arrived` is set when there are records or errors. `committed` looks up a
-    group's offsets.
+    group's offsets. `values`: None returns claim checks as they are.
     """
 
     def __init__(
@@ -89,6 +93,7 @@ class PartitionReader:
         rng: random.Random,
         committed: Committed,
         isolation_level: IsolationLevel = "read_committed",
+        values: ValueStore | None = None,
     ) -> None:
         self._view = view
         self._background = background
@@ -104,6 +109,7 @@ class PartitionReader:
         self._lost = asyncio.Event()
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
+        self._download = None if values is None else ValueDownload(values, background, self.arrived)
         self.error: Exception | None = None
         self.last_error: Exception | None = None
 
@@ -182,6 +188,9 @@ class PartitionReader:
                 left -= len(records)
                 self.uncommitted.note_returned(chunk.where, records[0].offset, records[-1].offset)
                 taken.append((chunk.where, records))
+            if self._chunks and self._chunks[0] is chunk:
+                # There are enough records, or the next one waits for its value.
+                break
         if paused:
             self._keep_paused(paused)
         return taken
@@ -195,16 +204,36 @@ class PartitionReader:
                     chunk.decoded = (record,)
                     position.next_offset = records[-1].offset + 1
                     return records
-                if record.offset >= position.next_offset:
-                    records.append(record)
+                if record.offset < position.next_offset:
+                    continue
+                if record.headers and has_claim_check(record):
+                    resolved = self._with_value(chunk.where.topic, record)
+                    if resolved is None:
+                        chunk.decoded, position.next_offset = (record,), record.offset
+                        return records
+                    record = resolved
+                records.append(record)
+        except ClaimCheckError as error:
+            position.next_offset = record.offset
+            self._unreadable(chunk.where, position, range(record.offset, record.offset + 1), error)
         except UnreadableBatchError as error:
             if records:
                 position.next_offset = records[-1].offset + 1
-            self._unreadable(chunk.where, position, error)
+            self._unreadable(chunk.where, position, range(error.first_offset, error.next_offset), error)
         else:
             position.next_offset = max(position.next_offset, chunk.next_offset)
         self._consumed(self._chunks.popleft())
         return records
+
+    def _with_value(self, topic: str, record: Record) -> Record | None:
+        """Resolve a claim check; None while the record must wait. Raises ClaimCheckError."""
+        result = record if self._download is None else self._download.take(topic, record)
+        if not isinstance(result, ClaimCheckError):
+            return result
+        if not result.retriable:
+            raise result
+        self.last_error = result
+        return None
 
     def _keep_paused(self, chunks: Sequence[_Chunk]) -> None:
         """Queue the chunks of paused partitions again, so that a short pause does not fetch them twice (KAFKA-7548).
@@ -220,12 +249,12 @@ class PartitionReader:
             else:
                 self._chunks.appendleft(chunk)
 
-    def _unreadable(self, where: TopicPartition, position: ReadPosition, error: UnreadableBatchError) -> None:
+    def _unreadable(self, where: TopicPartition, position: ReadPosition, offsets: range, error: Exception) -> None:
         """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
         self._unsubscribe(where, position)
         self._lost.set()
-        offset = max(error.first_offset, position.next_offset)
-        self.fail(UnreadableRecordsError(*where, offset, error.next_offset, str(error)))
+        offset = max(offsets.start, position.next_offset)
+        self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)))
 
     def raise_error(self) -> None:
         """Raise a pending error once."""

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Self
 
 from ottla.certificates.errors import CertificateError
-from ottla.client.security.client_settings import BOOTSTRAP, ClientConfigError, checked_settings
+from ottla.client.security.client_settings import BOOTSTRAP, ClientConfigError, checked_settings, claim_check_settings
 from ottla.client.security.credentials import ClientCredentials
 from ottla.clock import real_time
 from ottla.secret import Secret
@@ -44,6 +44,8 @@ class ClientConfig:
         found, self._credentials = self._read(None)
         self.bootstrap = found.get(BOOTSTRAP, Secret()).reveal()
         """The gRPC addresses of `bootstrap.servers`; empty if the key is not set."""
+        self.claim_check = claim_check_settings(found)
+        """The settings for large values. Later changes of the file do not apply to them."""
 
     @classmethod
     def from_file(cls, path: str | os.PathLike[str], settings: Mapping[str, object] | None = None) -> Self:
@@ -99,6 +101,12 @@ COMMAND_CONFIG: ContextVar[ClientConfig | None] = ContextVar("ottla_command_conf
 """Replaces OTTLA_CLIENT_CONFIG for the clients that are created in this context."""
 embedded_addresses: set[str] = set()
 """The addresses of the clusters that this process runs. Their clients ignore OTTLA_CLIENT_CONFIG."""
+
+
+def has_claim_check_url() -> bool:
+    """Return whether a command can download large values. Otherwise it shows their claim checks."""
+    config = default_config()
+    return config is not None and bool(config.claim_check.url)
 
 
 def default_config(addresses: Sequence[str] = ()) -> ClientConfig | None:

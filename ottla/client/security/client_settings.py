@@ -3,6 +3,7 @@
 import re
 from collections.abc import Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from ottla.certificates.pem_sources import PEM_KEYS
 from ottla.errors import ErrorCode, OttlaError
@@ -12,6 +13,9 @@ from ottla.setting_names import intended_key
 BOOTSTRAP, PROTOCOL, MECHANISM = "bootstrap.servers", "security.protocol", "sasl.mechanism"
 USER, PASSWORD, PASSWORD_FILE = "sasl.username", "sasl.password", "sasl.password.location"
 TOKEN, TOKEN_FILE = "sasl.oauthbearer.token", "sasl.oauthbearer.token.location"
+CLAIM_CHECK_URL, CLAIM_CHECK_MAX_BYTES = "claim.check.url", "claim.check.max.bytes"
+OBJECT_BYTES_MAX = 4 << 30
+"""A value is written with one request, which S3 limits to 5 GB."""
 _CHOICES = {
     PROTOCOL: ("PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"),
     MECHANISM: ("PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"),
@@ -20,7 +24,7 @@ _CHOICES = {
 }
 _SYNONYMS = {"ssl.ca.location": "ssl.truststore.location", "sasl.mechanisms": MECHANISM}
 _LOGINS = (PASSWORD, PASSWORD_FILE, TOKEN, TOKEN_FILE)
-KEYS = frozenset({BOOTSTRAP, USER, *_LOGINS, *_CHOICES, *_SYNONYMS, *PEM_KEYS})
+KEYS = frozenset({BOOTSTRAP, USER, CLAIM_CHECK_URL, CLAIM_CHECK_MAX_BYTES, *_LOGINS, *_CHOICES, *_SYNONYMS, *PEM_KEYS})
 _JAAS_OPTION = re.compile(r"""\b(username|password)\s*=\s*(?:"((?:\\.|[^"\\])*)"|'([^']*)'|([^\s;]+))""")
 
 
@@ -28,6 +32,30 @@ class ClientConfigError(OttlaError):
     """A client's configuration is invalid, or a file that it names cannot be used."""
 
     code = ErrorCode.INVALID_CONFIG
+
+
+class ClaimCheckSettings(NamedTuple):
+    """Where large values are stored, "" for nowhere, and how large they may be."""
+
+    url: str = ""
+    max_bytes: int = 256 << 20
+
+
+def claim_check_settings(settings: Mapping[str, Secret]) -> ClaimCheckSettings:
+    """Return the settings for large values. Raises ClientConfigError."""
+    if CLAIM_CHECK_URL not in settings:
+        if CLAIM_CHECK_MAX_BYTES in settings:
+            raise ClientConfigError(f"{CLAIM_CHECK_MAX_BYTES} needs {CLAIM_CHECK_URL}")
+        return ClaimCheckSettings()
+    from ottla.object_store.urls import normalized_url
+
+    size = settings.get(CLAIM_CHECK_MAX_BYTES, Secret(str(ClaimCheckSettings().max_bytes))).reveal()
+    if not re.fullmatch(r"[1-9]\d{0,9}", size) or int(size) > OBJECT_BYTES_MAX:
+        raise ClientConfigError(f"{CLAIM_CHECK_MAX_BYTES} = {size!r}: must be a number from 1 to {OBJECT_BYTES_MAX}")
+    try:
+        return ClaimCheckSettings(normalized_url(settings[CLAIM_CHECK_URL].reveal()), int(size))
+    except ValueError as error:
+        raise ClientConfigError(f"{CLAIM_CHECK_URL} is invalid: {error}") from None
 
 
 def checked_settings(given: Mapping[str, object], folder: Path) -> dict[str, Secret]:

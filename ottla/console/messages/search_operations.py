@@ -92,7 +92,9 @@ class MessageSearchOperations:
     async def tail_messages(self, caller: Caller, request: MessageSelection) -> AsyncGenerator[MessageTailEvent, None]:
         """Report the new matches of a topic four times a second, without end."""
         with self._count_reader(caller):
-            consumer = Consumer(self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S)
+            consumer = Consumer(
+                self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S, resolve_claim_checks=False
+            )
             tail = TopicTail(consumer, request, self._viewer)
             async with consumer:
                 async with Admin(self._bootstrap) as admin:

@@ -19,15 +19,25 @@ def message_id(position: RecordOrigin, headers: Sequence[Header]) -> str:
     """Return the id of the message that was read at a position. It begins with the topic that the message was first
     written to, so that a message which is forwarded to another topic gets another id.
     """
-    # A retry topic's record may become a dead letter, and a dead-letter topic may have retry topics.
-    for prefix in (RETRY_ORIGIN, DEAD_LETTER_ORIGIN, RETRY_ORIGIN):
-        position = _previous_position(position, headers, prefix)
+    position = _first_position(position, headers)
     outbox_id = next((value for name, value in reversed(headers) if name == OUTBOX_ID), None)
     if outbox_id:
         name = outbox_id.decode() if READABLE.fullmatch(outbox_id) else sha256(outbox_id).hexdigest()
         return f"{position.topic}/{name}"
     topic, partition, offset, timestamp_ms, _, topic_id = position
     return f"{topic}/{partition}/{offset}/{timestamp_ms}/{topic_id}"
+
+
+def original_topic(topic: str, headers: Sequence[Header]) -> str:
+    """Return the topic that a record of this topic was first written to."""
+    return _first_position(RecordOrigin(topic, 0, 0, 0, ""), headers).topic
+
+
+def _first_position(position: RecordOrigin, headers: Sequence[Header]) -> RecordOrigin:
+    # A retry topic's record may become a dead letter, and a dead-letter topic may have retry topics.
+    for prefix in (RETRY_ORIGIN, DEAD_LETTER_ORIGIN, RETRY_ORIGIN):
+        position = _previous_position(position, headers, prefix)
+    return position
 
 
 def _previous_position(position: RecordOrigin, headers: Sequence[Header], prefix: str) -> RecordOrigin:

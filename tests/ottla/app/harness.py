@@ -10,7 +10,9 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from re import Pattern
 from typing import Any, NamedTuple
 
+from ottla.app.large_values import LargeValues
 from ottla.app.sdk import SdkClock
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import BrokerError
 from ottla.client.records import OffsetAndMetadata, TopicPartition
@@ -78,6 +80,7 @@ class Process:
         self._harness = harness
         self._pipes: dict[TopicPartition, deque[_Append]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
+        self.large_values = LargeValues(ValueStore(None))
         self.clock = LoopClock()
         self.dead = False
         self.died = asyncio.Event()

@@ -1,0 +1,93 @@
+"""Uploads and downloads large values. Only a client with `claim.check.url` imports the object stores."""
+
+import os
+from collections.abc import Sequence
+from hashlib import sha256
+from io import BytesIO
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from ottla.client.claim_checks.claim_check import HEADER, VERSION, ClaimCheck, ValueAndHeaders, accepted_claim_check
+from ottla.client.errors import ClaimCheckError, RecordTooLargeError
+from ottla.client.security.client_config import ClientConfig
+from ottla.client.security.client_settings import ClaimCheckSettings, ClientConfigError
+from ottla.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
+from ottla.formats import UnknownFormatError
+from ottla.records.record import Header
+
+if TYPE_CHECKING:
+    from ottla.object_store.store import ObjectStore
+
+COPY_STEP_BYTES = 1 << 20
+
+
+class ValueStore:
+    """The object store of a client's configuration. Without one, it refuses every claim check."""
+
+    def __init__(self, config: ClientConfig | None) -> None:
+        """Raises ClientConfigError."""
+        self.url, self.max_bytes = ClaimCheckSettings() if config is None else config.claim_check
+        self._objects = _open(self.url) if self.url else None
+
+    async def upload(self, topic: str, value: bytes, headers: Sequence[Header]) -> tuple[bytes, list[Header]]:
+        """Store a value; return the value and headers of its record. Raises ClaimCheckError, RecordTooLargeError."""
+        assert self._objects is not None, "the caller checks the URL"
+        if len(value) > self.max_bytes:
+            raise RecordTooLargeError(
+                f"a value of {len(value)} bytes for {topic} is larger than claim.check.max.bytes, {self.max_bytes}: "
+                "raise it for the topic's readers, and then for its producers"
+            )
+        data, checksum = await run_in_cpu_thread(_bytes_and_checksum, value)
+        check = ClaimCheck(f"{topic}/{os.urandom(16).hex()}", len(data), checksum)
+        try:
+            await self._objects.put(check.key, data)
+        except OttlaError as error:
+            raise ClaimCheckError(f"the record was not sent: {error}", retriable=True) from error
+        return msgspec.json.encode(check), [*headers, VERSION]
+
+    def accept(self, topic: str, record: ValueAndHeaders) -> ClaimCheck:
+        """Return the claim check of a record for which `has_claim_check` is true. Raises ClaimCheckError."""
+        if self._objects is None:
+            raise ClaimCheckError("the value is in an object store: set claim.check.url in the client's configuration")
+        try:
+            return accepted_claim_check(topic, record, self.max_bytes)
+        except (ValueError, msgspec.DecodeError, UnknownFormatError) as error:
+            raise ClaimCheckError(f"the claim check is refused: {error}") from None
+
+    async def download(self, topic: str, record: ValueAndHeaders) -> tuple[bytes, tuple[Header, ...]]:
+        """Return the value and headers that the producer has sent. Raises ClaimCheckError."""
+        from ottla.object_store.store import MissingObjectError, ObjectStoreError
+
+        check = self.accept(topic, record)
+        assert self._objects is not None, "checked by `accept`"
+        try:
+            stored = await self._objects.get(check.key, 0, check.size)
+        except MissingObjectError as error:
+            raise ClaimCheckError(f"{error}: it has expired, or its producer has another claim.check.url") from error
+        except ObjectStoreError as error:
+            raise ClaimCheckError(str(error), retriable=True) from error
+        value, checksum = await run_in_cpu_thread(_bytes_and_checksum, stored)
+        if (len(value), checksum) != (check.size, check.sha256):
+            raise ClaimCheckError(f"{self.url}/{check.key} differs from the size or checksum in its record: restore it")
+        return value, tuple(header for header in record.headers if header[0] != HEADER)
+
+
+def _open(url: str) -> "ObjectStore":
+    from ottla.object_store.opening import open_store
+
+    try:
+        return open_store(url)
+    except OttlaError as error:
+        raise ClientConfigError(f"claim.check.url: {error}") from None
+
+
+def _bytes_and_checksum(value: bytes | memoryview) -> tuple[bytes, str]:
+    if not isinstance(value, bytes):
+        # A copy in one step would hold the interpreter's lock, and so block the event loop.
+        copy = BytesIO()
+        for start in range(0, len(value), COPY_STEP_BYTES):
+            copy.write(value[start : start + COPY_STEP_BYTES])
+        value = copy.getvalue()
+    return value, sha256(value).hexdigest()
