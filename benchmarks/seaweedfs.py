@@ -110,8 +110,10 @@ class SeaweedFs:
             retry_config={"max_retries": 0},
         )
         try:
-            bucket.put("ready", bytes(1 << 20))
-            bucket.delete("ready")
+            # One of the first writes to a new bucket takes 13 seconds.
+            for _ in range(3):
+                bucket.put("ready", bytes(1 << 20))
+                bucket.delete("ready")
         except (BaseError, FileNotFoundError):
             return False
         return True
