@@ -196,7 +196,7 @@ async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> Non
     async def move_all() -> None:
         await source.write("failed", topic=retry_log)
         await source.commit_offset(1)
-        await publish_with_retries(source, "handler", request("delayed", "1", delay_ms=1))
+        await publish_with_retries(source, "handler", request("delayed", "1", delay_ms=5000))
         await source.write("resolved", topic=retry_log)
         await source.write("redriven", topic=retry_log)
         # The owner of a retry log cleans it.
