@@ -45,13 +45,15 @@ class Kind(Enum):
 
 
 STEPS: tuple[tuple[Kind | None, tuple[Kind, ...]], ...] = (
+    (None, ()),
     (Kind.TRANSACTIONS, ()),
     (Kind.DEAD_LETTERS, (Kind.OFFSETS,)),
     (None, (Kind.RETRY_LOGS,)),
     (None, (Kind.DELAYS,)),
     (None, (Kind.DEAD_LETTERS, Kind.OTHER)),
 )
-"""What each step holds, and what it notes."""
+"""What each step holds, and what it notes. The first two wait for markers: the first finds a node or a transaction
+that is stuck before anything is held."""
 _INTERNAL = {TRANSACTIONS_TOPIC: Kind.TRANSACTIONS, OFFSETS_TOPIC: Kind.OFFSETS, DELAYS_TOPIC: Kind.DELAYS}
 _SUFFIXES = {RETRY_LOG: Kind.RETRY_LOGS, DEAD_LETTERS: Kind.DEAD_LETTERS}
 
@@ -69,6 +71,7 @@ class ConsistentCut:
 
     async def upload(self) -> MetadataImage:
         """Return the metadata of the cut once the store has all its records. Raises OttlaError."""
+        restore = self._node.metadata.image.restore
         await self._check_partitions()
         try:
             first = await self._take_step(*STEPS[0], is_first=True)
@@ -84,8 +87,8 @@ class ConsistentCut:
             if not cancelled_by_us():
                 end = EndCut(self._cut_id)
                 await asyncio.gather(*(self._peers.call_or_none(node_id, end, CALL_S) for node_id in self._brokers))
-        if store_url(image) != self._node.url:
-            raise BackupError("the object store has just changed")
+        if store_url(image) != self._node.url or image.restore != restore:
+            raise BackupError("the object store has just changed, or a restore has begun")
         delta = MetadataDelta(replace(image, remote_logs={key: logs[key] for key in logs if key in image.topics_by_id}))
         for topic_id, topic in image.topics_by_id.items():
             if topic.name == TRANSACTIONS_TOPIC or self._node.metadata.image.topic(topic_id) is None:
@@ -108,7 +111,7 @@ class ConsistentCut:
     async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
         """A partition that is created after its step is empty in the restore point."""
         image = await self._current_image()
-        steps = {node_id: CutStep(self._cut_id, [], [], is_first) for node_id in self._brokers}
+        steps = {node_id: CutStep(self._cut_id, [], [], is_first, not noted) for node_id in self._brokers}
         async for topic in in_slices(image.topics_by_id.values()):
             kind = _INTERNAL.get(topic.name) or _SUFFIXES.get(topic.name.rpartition(".")[2], Kind.OTHER)
             for number, registration in topic.partitions.items() if kind is held or kind in noted else ():
