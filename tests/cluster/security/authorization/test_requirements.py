@@ -10,7 +10,7 @@ from ottla.cluster.listeners.kafka.guards import table
 from ottla.cluster.listeners.kafka.guards.table import guarded_apis, request_name
 from ottla.cluster.listeners.kafka.request import KafkaApi
 from ottla.cluster.security.authorization.authorizer import AllowAll
-from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE, REQUIRED
+from ottla.cluster.security.authorization.requirements import INTERNAL_CHANGE, REQUIRED, STORE_CHANGE
 from ottla.wire.api_keys import ApiKey
 from tests.cluster.security.authorization.secured import METHODS
 
@@ -41,7 +41,7 @@ KAFKA = {
 
 
 def test_each_request_of_both_protocols_has_a_row() -> None:
-    assert {*map(request_name, ApiKey), *METHODS, INTERNAL_CHANGE} == {
+    assert {*map(request_name, ApiKey), *METHODS, INTERNAL_CHANGE, STORE_CHANGE} == {
         name for name in REQUIRED if not name.startswith("/")
     }
 
