@@ -1,7 +1,6 @@
 """Fetches partitions from their current leaders, and buffers the records."""
 
 import asyncio
-import logging
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -12,11 +11,14 @@ import grpc.aio
 import msgspec
 
 from ottla.client.background import Background
+from ottla.client.claim_checks.claim_check import has_claim_check
+from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import (
     DENIALS,
     AuthenticationError,
     BrokerError,
+    ClaimCheckError,
     ClientError,
     NoBrokerError,
     NoOffsetError,
@@ -24,16 +26,15 @@ from ottla.client.errors import (
 )
 from ottla.client.fetching.fetch_link import FetchLink
 from ottla.client.fetching.uncommitted_records import UncommittedRecords
+from ottla.client.fetching.value_download import ValueDownload
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.records.stream import UnreadableBatchError, decode_batches
+from ottla.retries.outage import Outage
 from ottla.v1 import log_pb2 as pb
 
-log = logging.getLogger("ottla")
-
-WARNING_INTERVAL_S = 30.0
 REFRESH_PAUSE_S = 0.03
 REFRESH_PAUSE_MAX_S = 0.3
 
@@ -80,7 +81,7 @@ class _Chunk(msgspec.Struct):
 
 class PartitionReader:
     """Fetches the assigned partitions. `arrived` is set when there are records or errors. `committed` looks up a
-    group's offsets.
+    group's offsets. `values`: None returns claim checks as they are.
     """
 
     def __init__(
@@ -93,6 +94,7 @@ class PartitionReader:
         rng: random.Random,
         committed: Committed,
         isolation_level: IsolationLevel = "read_committed",
+        values: ValueStore | None = None,
     ) -> None:
         self._view = view
         self._background = background
@@ -105,10 +107,11 @@ class PartitionReader:
         self._links: dict[int, FetchLink] = {}
         self._chunks: deque[_Chunk] = deque()
         self._subscriptions = 0
-        self._next_warning_s = 0.0
+        self._storage_outage = Outage("records cannot be read")
         self._lost = asyncio.Event()
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.arrived = asyncio.Event()
+        self._download = None if values is None else ValueDownload(values, background, self.arrived)
         self.error: Exception | None = None
         self.last_error: Exception | None = None
 
@@ -187,6 +190,9 @@ class PartitionReader:
                 left -= len(records)
                 self.uncommitted.note_returned(chunk.where, records[0].offset, records[-1].offset)
                 taken.append((chunk.where, records))
+            if self._chunks and self._chunks[0] is chunk:
+                # There are enough records, or the next one waits for its value.
+                break
         if paused:
             self._keep_paused(paused)
         return taken
@@ -200,16 +206,36 @@ class PartitionReader:
                     chunk.decoded = (record,)
                     position.next_offset = records[-1].offset + 1
                     return records
-                if record.offset >= position.next_offset:
-                    records.append(record)
+                if record.offset < position.next_offset:
+                    continue
+                if record.headers and has_claim_check(record):
+                    resolved = self._with_value(chunk.where.topic, record)
+                    if resolved is None:
+                        chunk.decoded, position.next_offset = (record,), record.offset
+                        return records
+                    record = resolved
+                records.append(record)
+        except ClaimCheckError as error:
+            position.next_offset = record.offset
+            self._unreadable(chunk.where, position, range(record.offset, record.offset + 1), error)
         except UnreadableBatchError as error:
             if records:
                 position.next_offset = records[-1].offset + 1
-            self._unreadable(chunk.where, position, error)
+            self._unreadable(chunk.where, position, range(error.first_offset, error.next_offset), error)
         else:
             position.next_offset = max(position.next_offset, chunk.next_offset)
         self._consumed(self._chunks.popleft())
         return records
+
+    def _with_value(self, topic: str, record: Record) -> Record | None:
+        """Resolve a claim check; None while the record must wait. Raises ClaimCheckError."""
+        result = record if self._download is None else self._download.take(topic, record)
+        if not isinstance(result, ClaimCheckError):
+            return result
+        if not result.retriable:
+            raise result
+        self.last_error = result
+        return None
 
     def _keep_paused(self, chunks: Sequence[_Chunk]) -> None:
         """Queue the chunks of paused partitions again, so that a short pause does not fetch them twice (KAFKA-7548).
@@ -225,12 +251,12 @@ class PartitionReader:
             else:
                 self._chunks.appendleft(chunk)
 
-    def _unreadable(self, where: TopicPartition, position: ReadPosition, error: UnreadableBatchError) -> None:
+    def _unreadable(self, where: TopicPartition, position: ReadPosition, offsets: range, error: Exception) -> None:
         """Report undecodable records. Other partitions continue; this one retries the same position until `seek`."""
         self._unsubscribe(where, position)
         self._lost.set()
-        offset = max(error.first_offset, position.next_offset)
-        self.fail(UnreadableRecordsError(*where, offset, error.next_offset, str(error)))
+        offset = max(offsets.start, position.next_offset)
+        self.fail(UnreadableRecordsError(*where, offset, offsets.stop, str(error)))
 
     def raise_error(self) -> None:
         """Raise a pending error once."""
@@ -308,16 +334,12 @@ class PartitionReader:
         elif not error.retriable:
             self.fail(error)
         elif error.code == ErrorCode.KAFKA_STORAGE_ERROR:
-            self._report_storage_error(where, position.next_offset, error)
+            # A missing or damaged object is retried like an outage, but needs an operator.
+            self.last_error = error
+            reason = ClientError(f"offset {position.next_offset} of {where.topic}-{where.partition}: {error}")
+            self._storage_outage.failed(reason, asyncio.get_running_loop().time())
         self._view.learn(*where, error)
         self._lost.set()
-
-    def _report_storage_error(self, where: TopicPartition, offset: int, error: BrokerError) -> None:
-        """A missing or damaged object is retried like an outage, but needs an operator."""
-        self.last_error, now_s = error, asyncio.get_running_loop().time()
-        if now_s >= self._next_warning_s:
-            self._next_warning_s = now_s + WARNING_INTERVAL_S
-            log.warning("%s-%d cannot be read at offset %d, retrying: %s", *where, offset, error)
 
     def _broken(self, link: FetchLink, error: Exception) -> None:
         self.last_error = error
