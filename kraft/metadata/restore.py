@@ -24,6 +24,7 @@ from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
 from ottla.kraft.metadata.topic_names import (
     AUDIT_TOPIC,
+    CHECK_TOPIC,
     RESERVED_TOPICS,
     check_collision,
     check_new_name,
@@ -63,7 +64,7 @@ def restore_metadata(draft: Draft, request: RestoreMetadata, voters: Collection[
 def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicImage], hosts: int) -> bool:
     """Return whether topics are left for another entry."""
     image = draft.image
-    names = sorted(image.topics_by_name.keys() - RESERVED_TOPICS)
+    names = sorted(image.topics_by_name.keys() - RESERVED_TOPICS - {CHECK_TOPIC})
     if image.restore.key and (image.restore.key != request.key or (image.restore.is_complete and not names)):
         # A topic id must never return: nodes that were down would still have its old logs.
         raise InvalidRequestError(
@@ -85,7 +86,7 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
         return False
     for topic in topics:
         existing = draft.delta.topic_id(topic.name)
-        if existing == topic.topic_id or (existing is not None and topic.name == AUDIT_TOPIC):
+        if existing == topic.topic_id or (existing is not None and topic.name in (AUDIT_TOPIC, CHECK_TOPIC)):
             continue
         if len(draft.records) >= RECORDS_PER_ENTRY and not request.validate_only:
             return True

@@ -20,6 +20,8 @@ TRANSACTIONS_TOPIC = "__transaction_state"
 """The topic that stores the state of transactional ids."""
 RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"})
 """The topics that nodes create when they first need them."""
+CHECK_TOPIC = "__ottla_check"
+"""The topic that `ottla cluster check` creates for its test record."""
 _LEGAL = re.compile(r"[a-zA-Z0-9._-]+")
 
 
