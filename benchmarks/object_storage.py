@@ -54,11 +54,12 @@ BEFORE_OBJECT_STORAGE = "ca8bf907"
 NODE_IDS = range(1, REPLICAS + 1)
 RECORD_BYTES = 10_000
 NEVER_MS = 2**31 - 1
+NO_FSYNC = {"flush.policy": "os"}
 ONLY_REMOTE = {"remote.storage.enable": "true", "local.retention.ms": "1000"}
 
 
 class Setup(NamedTuple):
-    """What a part works with. Its folder and its store are empty at first."""
+    """What a part works with. Its folder is deleted afterwards."""
 
     folder: Path
     store: SeaweedFs
@@ -236,9 +237,11 @@ def measure_restore(setup: Setup) -> str:
     topics = dict.fromkeys((f"topic-{number}" for number in range(10)), 100)
     with running_cluster(setup) as source:
         for topic, partitions in topics.items():
-            source.admin.create_topic(topic, partitions=partitions, replication_factor=REPLICAS)
+            source.admin.create_topic(topic, partitions=partitions, replication_factor=REPLICAS, configs=NO_FSYNC)
             source.fill(topic, setup.size_bytes / len(topics))
+            source.admin.alter_topic_configs(topic, unset=list(NO_FSYNC))
             source.upload_all()
+    shutil.rmtree(source.nodes.folder)
     os.sync()
     progress("the backup is written")
     with running_cluster(setup) as cluster:
@@ -385,7 +388,7 @@ def write_section(page: Path, docstring: str, results: str) -> None:
 
 
 def main() -> None:
-    """Measure the chosen parts, each with a store of its own."""
+    """Measure the chosen parts."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("parts", nargs="*", metavar="PART", help=f"{', '.join(PARTS)}; by default all")
     parser.add_argument("--gigabytes", type=float, default=5, help="for restore and replace; read uses tenths of it")
@@ -399,12 +402,12 @@ def main() -> None:
         parser.error("--pairs must be at least 1, --seconds at least 5, and --gigabytes at least 0.2")
     if shutil.disk_usage(tempfile.gettempdir()).free < 6e9 * options.gigabytes:
         parser.error(f"{tempfile.gettempdir()} needs {6 * options.gigabytes:g} GB: set TMPDIR, or lower --gigabytes")
-    with tempfile.TemporaryDirectory(prefix="ottla-object-storage-") as root:
+    with tempfile.TemporaryDirectory(prefix="ottla-object-storage-") as root, running_seaweedfs() as store:
+        os.environ.update(store.environment, OTTLA_LOG_RETENTION_CHECK_INTERVAL_MS="2000")
         generator = build_load_generator(Path(root))
         for name in options.parts or PARTS:
             progress(name)
-            with tempfile.TemporaryDirectory(dir=root) as folder, running_seaweedfs() as store:
-                os.environ.update(store.environment, OTTLA_LOG_RETENTION_CHECK_INTERVAL_MS="2000")
+            with tempfile.TemporaryDirectory(dir=root) as folder:
                 setup = Setup(Path(folder), store, generator, options.gigabytes * 1e9, options.seconds, options.pairs)
                 results = PARTS[name](setup)
             print(results, flush=True)
