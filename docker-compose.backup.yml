@@ -1,6 +1,6 @@
 # Adds SeaweedFS, an S3 server, to the cluster of docker-compose.yml, for backups and tiered storage:
 #   docker compose -f docker-compose.yml -f docker-compose.backup.yml up -d
-# Its objects are in ./ottla-backups, or in the folder in OTTLA_BACKUPS, so `docker compose down -v` keeps them.
+# Its objects are in ./ottla-backups, or in the folder in SEAWEEDFS_DATA, so `docker compose down -v` keeps them.
 # Only the nodes and this machine's programs can reach it. SEAWEEDFS_SECRET replaces its well-known secret.
 # For a secure cluster, add -f docker-compose.secure.yml as the last file.
 version: "3.4"
@@ -38,7 +38,7 @@ services:
       - -s3.port.iceberg=0
     environment: *credentials
     networks: [backups]
-    volumes: ["${OTTLA_BACKUPS:-./ottla-backups}:/data"]
+    volumes: ["${SEAWEEDFS_DATA:-./ottla-backups}:/data"]
     logging:
       driver: json-file
       options: {max-size: 10m, max-file: "5"}

@@ -198,7 +198,7 @@ def measure_read(setup: Setup) -> str:
     One franz-go consumer reads a whole topic with one replica and records of 10 KB. The local records are in the page
     cache. The cache for remote records has its default size.
     """
-    records = {}
+    records: dict[str, int] = {}
 
     def read(tier: str) -> Figures:
         figures = {}

@@ -33,7 +33,7 @@ for url in "http://seaweedfs:8333/ottla", "http://seaweedfs:8888/buckets":
 
 
 def test_the_backup_survives_the_loss_of_all_volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("OTTLA_BACKUPS", str(tmp_path / "backups"))
+    monkeypatch.setenv("SEAWEEDFS_DATA", str(tmp_path / "backups"))
     (tmp_path / "seaweedfs.yml").write_text(LOCAL_SEAWEEDFS, encoding="utf-8")
     files = [ROOT / "docker-compose.backup.yml", tmp_path / "seaweedfs.yml"]
     (script,) = blocks("docs/OPERATIONS.md", "Backups with Docker compose", "sh")

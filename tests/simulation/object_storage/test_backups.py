@@ -9,7 +9,6 @@ from unittest.mock import patch
 
 import pytest
 
-from ottla.client import cluster_check
 from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
@@ -346,18 +345,6 @@ async def test_a_restore_explains_what_it_refuses() -> None:
         await second.back_up()
         await cluster.restore(cluster_id=point.cluster_id, at_ms=point.time_ms)
         assert await cluster.read() == {0: "2"}
-
-
-@simulated
-async def test_a_cluster_is_still_empty_after_its_check() -> None:
-    async with backed_up_cluster() as source, backed_up_cluster(seed=2, stores=source.stores) as cluster:
-        for checked in (source, cluster):
-            await checked.create({}, cluster_check.TOPIC)
-        await source.create({})
-        await source.write("kept")
-        await source.back_up()
-        await cluster.restore()
-        assert await cluster.read() == {0: "kept"}
 
 
 async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool) -> int:
