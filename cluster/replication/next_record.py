@@ -34,7 +34,8 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
         if offset < partition.log.log_start_offset:
             # Metrics must cause no downloads. The group is at least as far behind as the first local record.
             local = await find_next_record(partition, partition.log.log_start_offset, reads_max)
-            return NextRecord(offset, local.timestamp_ms)
+            has_records = any(offset < chain.root.records_end for chain in partition.remote.chains)
+            return NextRecord(offset, local.timestamp_ms) if has_records else local
         if offset >= partition.high_watermark:
             break
         batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))

@@ -11,6 +11,7 @@ class ManifestEntry(Struct, frozen=True, array_like=True):
 
     level: 0 for a chunk, which is the unit of a download. Otherwise the manifest of the object `name` has the details.
     start_byte, end_byte: counted over the batches of the whole chain. append_ms: no record was appended later.
+    records_end: only markers and aborted records follow this offset.
     position, stored_bytes, crc: of a chunk, after its object's manifest.
     """
 
@@ -21,6 +22,7 @@ class ManifestEntry(Struct, frozen=True, array_like=True):
     end_byte: int
     max_timestamp: int
     append_ms: int
+    records_end: int
     level: int = 0
     position: int = 0
     stored_bytes: int = 0
@@ -38,6 +40,7 @@ class ObjectChain(Struct, frozen=True, array_like=True):
     first: ManifestEntry
     root: ManifestEntry
     objects: int
+    created_ms: int
 
     @property
     def end_offset(self) -> int:

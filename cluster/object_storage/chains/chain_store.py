@@ -117,10 +117,12 @@ class ChainStore:
             raise ObjectStoreError(f"{_where(chain, entry.name)} could not be read a moment ago: try again")
         return _parse(chain, entry.name).manifest_bytes + entry.position
 
-    async def begin_chain(self, url: str, folder: str, chunks: Sequence[Chunk], leader_epoch: int) -> ObjectChain:
+    async def begin_chain(
+        self, url: str, folder: str, chunks: Sequence[Chunk], leader_epoch: int, now_ms: int
+    ) -> ObjectChain:
         """Upload the first object of a chain."""
         entries = await self._upload(url, folder, [], chunks, leader_epoch)
-        return ObjectChain(url, folder, entries[0], summary(entries[-1].name, entries), 1)
+        return ObjectChain(url, folder, entries[0], summary(entries[-1].name, entries), 1, now_ms)
 
     async def extend_chain(self, chain: ObjectChain, chunks: Sequence[Chunk], leader_epoch: int) -> ObjectChain:
         """Upload the next object of a chain."""

@@ -20,7 +20,7 @@ from ottla.kraft.metadata.remote_log import ManifestEntry
 from ottla.object_store.store import DamagedObjectError
 from ottla.records.batch import iter_headers
 from ottla.records.buffer import Buffer
-from ottla.records.transactions import AbortedTransaction
+from ottla.records.transactions import AbortedBatches, AbortedTransaction
 
 FAN_OUT = 16
 TOP_LEVEL = 100
@@ -32,8 +32,9 @@ class Chunk(NamedTuple):
 
     base_offset: int
     end_offset: int
-    append_ms: int
     max_timestamp: int
+    append_ms: int
+    records_end: int
     batches: memoryview
     aborted: list[AbortedTransaction]
     crc: int
@@ -41,16 +42,22 @@ class Chunk(NamedTuple):
     @classmethod
     def of(cls, offsets: range, append_ms: int, batches: memoryview, aborted: list[AbortedTransaction]) -> "Chunk":
         """Describe one read of a log."""
-        max_timestamp = max(header.max_timestamp for _, header in iter_headers(batches))
+        headers, skipped = [header for _, header in iter_headers(batches)], AbortedBatches(aborted)
+        max_timestamp = max(header.max_timestamp for header in headers)
+        ends = (header.next_offset for header in reversed(headers) if not header.is_control and header not in skipped)
         crc = crc32c(msgspec.msgpack.encode(aborted), crc32c(batches))
-        return cls(offsets.start, offsets.stop, append_ms, max_timestamp, batches, aborted, crc)
+        return cls(offsets.start, offsets.stop, max_timestamp, append_ms, next(ends, 0), batches, aborted, crc)
 
 
 def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL) -> ManifestEntry:
     """Return one entry for the last entries of an object's manifest."""
     first, last = entries[0], entries[-1]
-    times = max(entry.max_timestamp for entry in entries), max(entry.append_ms for entry in entries)
-    return ManifestEntry(name, first.base_offset, last.end_offset, first.start_byte, last.end_byte, *times, level)
+    largest = (
+        max(entry.max_timestamp for entry in entries),
+        max(entry.append_ms for entry in entries),
+        max(entry.records_end for entry in entries),
+    )
+    return ManifestEntry(name, first.base_offset, last.end_offset, first.start_byte, last.end_byte, *largest, level)
 
 
 def encode_object(
@@ -63,12 +70,14 @@ def encode_object(
         entries[-count:] = [summary(previous[-1].name, entries[-count:], level)]
     parts: list[Buffer] = []
     position, byte = 0, previous[-1].end_byte if previous else 0
-    for base, end, append_ms, max_timestamp, batches, aborted, crc in chunks:
+    for base, end, max_timestamp, append_ms, records_end, batches, aborted, crc in chunks:
         assert not entries or entries[-1].end_offset == base, "an upload begins where the chain ends (KAFKA-16511)"
         parts += batches, msgspec.msgpack.encode(aborted)
         size = len(batches) + len(parts[-1])
         entries.append(
-            ManifestEntry("", base, end, byte, byte + len(batches), max_timestamp, append_ms, 0, position, size, crc)
+            ManifestEntry(
+                "", base, end, byte, byte + len(batches), max_timestamp, append_ms, records_end, 0, position, size, crc
+            )
         )
         position, byte = position + size, byte + len(batches)
     manifest = _VERSION + msgspec.msgpack.encode(entries)
@@ -97,7 +106,14 @@ def decode_chunk(data: memoryview, entry: ManifestEntry, where: str) -> Chunk:
     except msgspec.MsgspecError as error:
         raise damaged(where, part) from error
     return Chunk(
-        entry.base_offset, entry.end_offset, entry.append_ms, entry.max_timestamp, data[:size], aborted, entry.crc
+        entry.base_offset,
+        entry.end_offset,
+        entry.max_timestamp,
+        entry.append_ms,
+        entry.records_end,
+        data[:size],
+        aborted,
+        entry.crc,
     )
 
 

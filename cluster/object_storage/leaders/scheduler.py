@@ -36,6 +36,8 @@ PROBLEMS_MAX = 5
 OBJECT_COST_BYTES, WASTE_BYTES_MIN = 256 << 10, 4 << 20
 """A restore downloads the objects of a compacted topic one by one, so each counts as this much. A backup is replaced
 when it exceeds twice the log by the minimum."""
+ERASED_MS = 7 * 24 * 3_600_000
+"""At this age, a backup is replaced if it is larger than the log at all, so that erased values do not stay forever."""
 
 
 class Job(Enum):
@@ -186,13 +188,22 @@ class LeaderScheduler:
         expired = self._retention.freeable_offset(partition, partition.last_stable_offset)
         if expired > partition.uploaded_offset:
             jobs.append(Job.UPLOAD)
-        if local.config.compacts and local.log_start_offset <= remote.start_offset:
-            surplus = sum(chain.objects for chain in remote.chains) - len(local.segments) // uploads.OBJECT_CHUNKS_MAX
-            if remote.size_bytes + OBJECT_COST_BYTES * surplus > 2 * local.size_bytes + WASTE_BYTES_MIN:
-                jobs.append(Job.REPLACE)
+        if local.config.compacts and local.log_start_offset <= remote.start_offset and self._is_outdated(partition):
+            jobs.append(Job.REPLACE)
         if not jobs:
             progress.retention_ms = now_ms + self._node.config.log_retention_check_interval_ms
         return jobs
+
+    def _is_outdated(self, partition: Partition) -> bool:
+        """Return whether the backup of a compacted log should be replaced."""
+        local, remote = partition.log, partition.remote
+        if (
+            remote.size_bytes > local.size_bytes
+            and self._node.clock.wall_ms() - remote.chains[0].created_ms > ERASED_MS
+        ):
+            return True
+        surplus = sum(chain.objects for chain in remote.chains) - len(local.segments) // uploads.OBJECT_CHUNKS_MAX
+        return remote.size_bytes + OBJECT_COST_BYTES * surplus > 2 * local.size_bytes + WASTE_BYTES_MIN
 
     def _is_upload_due(self, partition: Partition, progress: _Progress) -> bool:
         start, end, now_ms = partition.uploaded_offset, partition.last_stable_offset, self._node.clock.now_ms()

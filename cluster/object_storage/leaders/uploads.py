@@ -137,7 +137,8 @@ class Uploader:
         if chains and chains[-1].url == url and chains[-1].folder.startswith(f"{folder}/"):
             chains = (*chains[:-1], await self._chains.extend_chain(chains[-1], chunks, epoch))
         else:
-            chains += (await self._chains.begin_chain(url, f"{folder}/{self._node.random_name()}", chunks, epoch),)
+            folder += f"/{self._node.random_name()}"
+            chains += (await self._chains.begin_chain(url, folder, chunks, epoch, self._node.clock.wall_ms()),)
         chunks.clear()
         return chains
 

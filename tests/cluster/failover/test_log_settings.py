@@ -23,7 +23,9 @@ OTHER: dict[str, str] = {
     "min.cleanable.dirty.ratio": "0.25",
     "records.check.enable": "true",
 }
-LOG_KEYS = sorted(TOPIC_KEYS.keys() - NOT_OF_THE_LOG - KAFKA_TOPIC_KEYS - {"flush.messages", "flush.ms"})
+# These need an object store: tests/simulation/object_storage.
+TIERED_KEYS = {"remote.storage.enable", "local.retention.ms", "local.retention.bytes"}
+LOG_KEYS = sorted(TOPIC_KEYS.keys() - TIERED_KEYS - NOT_OF_THE_LOG - KAFKA_TOPIC_KEYS - {"flush.messages", "flush.ms"})
 
 
 @pytest.mark.parametrize("key", LOG_KEYS)

@@ -21,7 +21,7 @@ def test_only_a_known_other_epoch_discards_the_log(last_epoch: int, offsets: tup
     builder.append(1, None, b"v")
     for batch in [builder.build()] * 3:
         log.append_as_leader(batch, 1, 1)
-    partition, entry = Partition(TopicIdPartition(UUID(int=1), 0), "t", log, 1), ManifestEntry("", 0, 2, 0, 0, 0, 0)
-    partition.remote = RemoteLog(chains=(ObjectChain("", "", entry, entry, 1),), last_epoch=last_epoch)
+    partition, entry = Partition(TopicIdPartition(UUID(int=1), 0), "t", log, 1), ManifestEntry("", 0, 2, 0, 0, 0, 0, 2)
+    partition.remote = RemoteLog(chains=(ObjectChain("", "", entry, entry, 1, 0),), last_epoch=last_epoch)
     skip_uploaded_offsets(partition, PartitionRegistration(replicas=(1,), isr=(1,), leader_epoch=3, unclean_epoch=3), 1)
     assert (log.log_start_offset, log.log_end_offset) == offsets

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
+from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 TOPIC = UUID(int=7)
@@ -34,10 +35,17 @@ KINDS: list[Any] = [
     r.UserScramCredential,
     r.RemoveUserScramCredential,
     r.DecoyKey,
+    r.RemoteLogRecord,
+    r.LastRestorePoint,
+    r.RestoreState,
 ]
 ids = st.integers(0, 2**31 - 1)
 sets = st.lists(ids, unique=True, max_size=4).map(tuple)
+entries = st.builds(ManifestEntry, st.text(max_size=9), *[st.integers(-1, 2**62)] * 7)
+chains = st.builds(ObjectChain, st.text(max_size=9), st.text(max_size=9), entries, entries, ids, ids)
 VALUES = {
+    RemoteLog: st.builds(RemoteLog, start_offset=ids, chains=st.lists(chains, max_size=2).map(tuple)),
+    tuple[str, ...]: st.lists(st.text(max_size=9), max_size=2).map(tuple),
     int: st.integers(-1, 2**62),
     str: st.text(max_size=20),
     bool: st.booleans(),

@@ -12,7 +12,7 @@ import pytest
 from ottla.cluster.object_storage.backups import garbage_collection
 from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
 from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
-from ottla.cluster.object_storage.leaders import uploads
+from ottla.cluster.object_storage.leaders import scheduler, uploads
 from ottla.cluster.object_storage.leaders.cuts import HOLD_S
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.security.authentication.passwords import password_changes
@@ -486,3 +486,17 @@ async def test_a_backup_of_many_small_segments_is_not_replaced_again_and_again(m
         version = cluster.replica().remote.version
         await asyncio.sleep(10)
         assert cluster.replica().remote.version <= version + 1
+
+
+@simulated
+async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(scheduler, "ERASED_MS", 10_000)
+    async with backed_up_cluster() as cluster:
+        await cluster.configure({"backup.retention.ms": "0"}, None)
+        await cluster.create(COMPACTED | {"segment.ms": "1000"})
+        for value in ("personal data", None):
+            await cluster.write(value)
+        await cluster.back_up()
+        await asyncio.sleep(15)
+        await collect_garbage(cluster, after_a_day=True)
+        assert not any(b"personal data" in data for data, _ in cluster.stores.objects.values())

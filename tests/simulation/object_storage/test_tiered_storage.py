@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from ottla.cluster.object_storage.keys import ObjectName
+from ottla.cluster.replication.next_record import find_next_record
 from ottla.cluster.services.fetch import FetchPosition, Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.subscriptions import FetchSubscriptions
@@ -459,3 +460,15 @@ async def test_idle_partitions_cause_no_requests() -> None:
             return cluster.stores.requests
 
     assert await requests(30) == await requests(1)
+
+
+@simulated
+async def test_a_group_before_the_last_remote_marker_has_no_lag() -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.create(TIERED)
+        producer = await RawProducer(cluster, is_v2=True).init()
+        for commit in (True, False):
+            await producer.send("v")
+            await producer.end(commit=commit)
+        await cluster.until_remote(4)
+        assert [(await find_next_record(cluster.replica(), offset)).offset for offset in (0, 1)] == [0, 4]
