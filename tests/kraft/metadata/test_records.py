@@ -110,6 +110,9 @@ def test_the_names_of_record_types_never_change() -> None:
         "user_scram_credential": "UserScramCredential",
         "remove_user_scram_credential": "RemoveUserScramCredential",
         "decoy_key": "DecoyKey",
+        "remote_log": "RemoteLogRecord",
+        "restore_point": "LastRestorePoint",
+        "restore": "RestoreState",
     }
 
 
