@@ -274,3 +274,8 @@ def empty_batch(header: BatchHeader) -> bytes:
     """Return a batch without its records. It keeps its offsets and its producer's sequence numbers."""
     attributes = header.attributes & ~(COMPRESSION_MASK | DELETE_HORIZON_BIT)
     return seal(header._replace(attributes=attributes, records_count=0), b"")
+
+
+def batch_without_records(offset: int, leader_epoch: int) -> bytes:
+    """Return a batch that only takes one offset, so that a log and its readers continue after a gap."""
+    return seal(BatchHeader(offset, 0, leader_epoch, MAGIC, 0, 0, 0, NO_TIMESTAMP, NO_TIMESTAMP, -1, -1, -1, 0), b"")

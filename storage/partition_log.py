@@ -13,6 +13,7 @@ from ottla.records.transactions import AbortedTransaction
 from ottla.storage import log_append, log_lookup, log_maintenance, log_truncation
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.compaction.compactor import CompactionResult, Compactor
+from ottla.storage.compaction.rewriting import Removable
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogOfflineError
@@ -339,14 +340,17 @@ class PartitionLog:
         """
         await self._maintenance.checkpoint()
 
-    async def compact(self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True) -> CompactionResult:
+    async def compact(
+        self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True, is_whole: bool = True
+    ) -> CompactionResult:
         """Compact the log up to the last stable offset, if it is worthwhile.
 
         all_in_sync: whether every replica is in the ISR. If not, transaction markers stay: a replica that has the
-        records of a transaction must still get its marker. Raises LogDamagedError, DiskFullError, LogOfflineError.
+        records of a transaction must still get its marker. is_whole: False if older records are in an object store;
+        then tombstones stay. Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
         end_offset = self.last_stable_offset(high_watermark)
-        return await self._compactor.compact_log(end_offset, now_ms, removes_markers=all_in_sync)
+        return await self._compactor.compact_log(end_offset, now_ms, Removable(all_in_sync, is_whole))
 
     async def close_log(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed

@@ -80,7 +80,9 @@ class Coordinators:
     async def _expire_offsets(self) -> None:
         while True:
             await asyncio.sleep(EXPIRY_CHECK_S)
-            if self._clock.may_delete:
+            # The retention of restored offsets counts from the restore, as that of the records does.
+            restored_for_ms = self._clock.wall_ms() - self._metadata.image.restore.completed_ms
+            if self._clock.may_delete and restored_for_ms >= self._settings.current().offsets_retention_ms:
                 behind = self._noted.behind(self._clock.now_ms(), self._clock.wall_ms())
                 if behind is not None:
                     self._behind.append(behind)

@@ -68,6 +68,13 @@ class Restore(Struct, frozen=True, tag=True):
     validate_only: bool = False
 
 
+class ReportLostObject(Struct, frozen=True, tag=True):
+    """Tells a leader that an offset of a restore point cannot be read."""
+
+    identity: TopicIdPartition
+    offset: int
+
+
 class DescribeProblems(Struct, frozen=True, tag=True):
     """Returns the `notes` of a node on what fails."""
 
@@ -80,7 +87,9 @@ class StorageReply(Struct, frozen=True, omit_defaults=True):
     notes: Sequence[str] = ()
 
 
-StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems
+StorageRequest = (
+    CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | ReportLostObject | DescribeProblems
+)
 StoragePeers = RpcEndpoint[StorageRequest, StorageReply]
 OBJECT_STORAGE: RpcMethod[StorageRequest, StorageReply] = RpcMethod(
     "ObjectStorage", StorageRequest, StorageReply, TrafficClass.CLIENTS

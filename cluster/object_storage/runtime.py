@@ -26,7 +26,7 @@ class StorageRuntime:
         self.stores = Stores(node)
         self.store_check = StoreCheck(node, self.stores, peers)
         self.catalog = Catalog(node, self.stores)
-        self.verifier = Verifier(self.catalog, self.stores)
+        self.verifier = Verifier(node, self.catalog, peers)
         self.restore_points = RestorePoints(node, self.catalog, self.store_check, peers)
         chains = ChainStore(self.stores)
         self._commits = RemoteLogCommits(node.controller_client)
@@ -63,6 +63,8 @@ class StorageRuntime:
                 return m.StorageReply(restore_point=await self.restore_points.create())
             case m.Restore():
                 return await restore(self._node, self.catalog, self.store_check, request)
+            case m.ReportLostObject(identity, offset) if partition := self._node.replicas.partitions.get(identity):
+                self.leaders.suspect(partition, offset)
             case m.DescribeProblems():
                 return m.StorageReply(notes=[*self.restore_points.problems(), *self.leaders.problems()])
         return m.StorageReply()

@@ -147,14 +147,18 @@ class Housekeeping:
     async def _compact(self, partition: Partition, now_ms: int) -> None:
         end_offset = partition.high_watermark
         if partition.uses_object_store:
-            has_remote_part = partition.start_offset < partition.log.log_start_offset
-            if has_remote_part or partition.is_replacing_backup or partition.remote.is_downloading:
+            if partition.is_replacing_backup or partition.remote.is_downloading:
                 return
             # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
             end_offset = min(end_offset, partition.uploaded_offset)
         registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
-        done = await partition.log.compact(high_watermark=end_offset, now_ms=now_ms, all_in_sync=all_in_sync)
+        done = await partition.log.compact(
+            high_watermark=end_offset,
+            now_ms=now_ms,
+            all_in_sync=all_in_sync,
+            is_whole=partition.log.log_start_offset <= partition.start_offset,
+        )
         if done.unreadable:
             log.warning(
                 "compaction skipped batches that cannot be read",

@@ -43,7 +43,7 @@ from ottla.kraft.metadata.errors import (
 from ottla.kraft.metadata.group_config import describe_group
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, ConfigResource, ResourceType
-from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import (
     AllocateProducerIds,
@@ -164,8 +164,8 @@ class AdminService:
             await self.confirm_acls(_max_wait_s(time_left_s))
             if self._quotas is not None and not self._quotas.none:
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
-        if isinstance(request, AlterConfigs) and any(URL_KEY in change.set for change in request.changes):
-            await self._check_new_store(caller, request)
+        if isinstance(request, AlterConfigs):
+            await self._check_backup_settings(caller, request)
         for part in split_request(request):
             done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
@@ -174,11 +174,12 @@ class AdminService:
         await yield_budget.pause()
         return reply
 
-    async def _check_new_store(self, caller: Caller, request: AlterConfigs) -> None:
-        texts = {change.set.get(URL_KEY, "") for change in request.changes if change.resource == CLUSTER}
-        for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
-            # The store gets all records and credentials, so the right to change settings is not enough.
+    async def _check_backup_settings(self, caller: Caller, request: AlterConfigs) -> None:
+        changes = [change for change in request.changes if change.resource == CLUSTER]
+        if any(not BACKUP_KEYS.isdisjoint((*change.set, *change.unset)) for change in changes):
             self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
+        texts = {change.set.get(URL_KEY, "") for change in changes}
+        for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
             if self.check_store is not None and self.image.metadata_level >= OBJECT_STORAGE_LEVEL:
                 try:
                     await self.check_store(url)

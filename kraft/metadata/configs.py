@@ -14,7 +14,7 @@ from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, Config, ConfigResource, ResourceType
-from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics
 
@@ -64,7 +64,7 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
             set={key: value for key, value in change.set.items() if not is_ignored(key, value)},
             unset=tuple(key for key in change.unset if not is_ignored(key, "")),
         )
-    if URL_KEY in change.set:
+    if not BACKUP_KEYS.isdisjoint(change.set):
         draft.require_level(OBJECT_STORAGE_LEVEL, "backups")
     both = sorted(change.set.keys() & set(change.unset))
     if both:

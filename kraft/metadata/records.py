@@ -291,10 +291,15 @@ class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
 
 
 class RestoreState(_Record, frozen=True, tag="restore"):
-    """The cluster is restored from the restore point with this key. is_complete: it has all topics. Level 3."""
+    """The cluster is restored from the restore point with this key. Level 3."""
 
     key: str = ""
-    is_complete: bool = False
+    completed_ms: int = 0
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the cluster has all topics of the restore point."""
+        return self.completed_ms > 0
 
 
 Record = (

@@ -10,7 +10,8 @@ from ottla.kraft.metadata.transaction_config import TransactionConfig
 
 URL_KEY = "remote.storage.url"
 TIERED_KEY = "remote.storage.enable"
-BACKUP_KEYS = frozenset({URL_KEY, "backup.interval.ms", "backup.retention.ms"})
+SKIP_KEY = "restore.skip.damaged.objects"
+BACKUP_KEYS = frozenset({URL_KEY, SKIP_KEY, "backup.interval.ms", "backup.retention.ms"})
 AS_TOTAL = -2
 """A local retention that equals the total one."""
 
@@ -54,3 +55,10 @@ class RemoteBrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=do
     backup_retention_ms: Annotated[
         int, Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The newest one always stays.")
     ] = 604_800_000
+    restore_skip_damaged_objects: Annotated[
+        bool,
+        Meta(
+            description="Let a restore, or a move to another store, continue without the records of missing and "
+            "damaged objects. This loses data; each such range is logged."
+        ),
+    ] = False

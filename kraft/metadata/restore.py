@@ -12,13 +12,13 @@ from msgspec.structs import replace
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.acls import each_acl
-from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
+from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError, TopicExistsError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, URL_KEY
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, SKIP_KEY, TIERED_KEY, URL_KEY
 from ottla.kraft.metadata.remote_log import stays_local
 from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
@@ -33,8 +33,6 @@ from ottla.kraft.metadata.topic_names import (
 
 RECORDS_PER_ENTRY = 4000
 """A log entry ends after the topic that reaches this number."""
-RETENTION_KEYS = ("cleanup.policy", "retention.ms", "retention.bytes")
-"""Other defaults than the source's could delete restored records, so a topic gets its values of these keys."""
 
 
 def restore_metadata(draft: Draft, request: RestoreMetadata, voters: Collection[int]) -> ControllerResult:
@@ -95,12 +93,12 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
             draft.emit(r.RemoveTopic(topic_id=existing))
         # Retry logs and delayed records name topics by their ids.
         _restore_topic(draft, request, topic, (topic.name, topic.topic_id), hosts)
-    draft.emit(r.RestoreState(key=request.key, is_complete=True))
+    draft.emit(r.RestoreState(key=request.key, completed_ms=request.now_ms))
     return False
 
 
 def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterator[r.Record]:
-    own_keys = {URL_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
+    own_keys = {URL_KEY, SKIP_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
     for resource, values in saved.configs.items():
         if resource == r.CLUSTER or resource.type not in (r.ResourceType.TOPIC, r.ResourceType.BROKER):
             for key, value in values.items():
@@ -130,13 +128,14 @@ def _restore_topic(
         raise TopicExistsError(f"topic {name!r} already exists: delete it, or restore it with --topic and --as")
     draft.emit(r.Topic(name=name, topic_id=topic_id))
     layers, defaults = config_layers(request.saved, topic=topic.name, static=request.static), draft.config_layers()
-    retention = {key: layers.topic_value(key)[0] for key in RETENTION_KEYS}
-    values = {key: value for key, value in retention.items() if value != defaults.topic_value(key)[0]}
+    # Other defaults than the source's could delete restored records, so the topic gets the source's as its own values.
+    effective = {key: layers.topic_value(key)[0] for key in TOPIC_SYNONYMS}
+    values = {key: value for key, value in effective.items() if value != defaults.topic_value(key)[0]}
     for key, value in (values | dict(request.saved.config(topic_resource(topic.name)))).items():
         if key not in THROTTLED_REPLICAS_KEYS:
             draft.emit(r.Config(resource_type=r.ResourceType.TOPIC, name=name, key=key, value=value))
     may_be_remote = store_url(draft.image) or topic_value(layers, TIERED_KEY)
-    downloads = stays_local(name, retention["cleanup.policy"]) or not may_be_remote
+    downloads = stays_local(name, effective["cleanup.policy"]) or not may_be_remote
     placed: list[tuple[int, ...]] = []
     while count := min(len(topic.partitions) - len(placed), assignments.MAX_PARTITIONS_PER_REQUEST):
         placed += assignments.place_replicas(draft, name, count, min(_replication_factor(topic), hosts), placed)
@@ -163,6 +162,8 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
             f"This cluster has no {URL_KEY}. So a partition serves only when it is downloaded, and tiered topics "
             "continue to depend on the source."
         )
+    if request.topic and image.topic(topics[0].topic_id):
+        yield f"This is a copy of the present {request.topic}. For an earlier topic with that name, add --at."
     if request.topic or image.restore.key == request.key:
         return
     if users := sorted(saved.scram_credentials.keys() & image.scram_credentials.keys()):

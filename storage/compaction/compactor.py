@@ -18,7 +18,7 @@ from ottla.errors import OttlaError
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
 from ottla.storage.compaction.latest_offsets import LatestOffsets
-from ottla.storage.compaction.rewriting import Rules
+from ottla.storage.compaction.rewriting import Removable, Rules
 from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
 from ottla.storage.log_lookup import aborted_transactions
 from ottla.storage.log_maintenance import LogMaintenance
@@ -55,7 +55,7 @@ class Compactor:
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
-    async def compact_log(self, end_offset: int, now_ms: int, *, removes_markers: bool) -> CompactionResult:
+    async def compact_log(self, end_offset: int, now_ms: int, removes: Removable) -> CompactionResult:
         """Compact the log below `end_offset` if it is worthwhile. now_ms: wall clock. Raises LogDamagedError,
         DiskFullError, LogOfflineError.
         """
@@ -63,7 +63,7 @@ class Compactor:
             segments = _candidates(self.log, end_offset, now_ms)
             if not segments or self.is_over:
                 return NOTHING
-            run = _Run(self, segments, now_ms, removes_markers=removes_markers)
+            run = _Run(self, segments, now_ms, removes)
             if not self.maintenance.has_noted(segments[-1]):
                 # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
                 await self.maintenance.checkpoint()
@@ -117,15 +117,13 @@ class _Interrupted(Exception):  # noqa: N818 - no error
 class _Run:
     """One run over some of a log's segments."""
 
-    def __init__(
-        self, compactor: Compactor, segments: Sequence[Segment], now_ms: int, *, removes_markers: bool
-    ) -> None:
+    def __init__(self, compactor: Compactor, segments: Sequence[Segment], now_ms: int, removes: Removable) -> None:
         self._compactor = compactor
         self._log = compactor.log
         self._left = segments
         self._found = frozenset(segments)
         self._now_ms = now_ms
-        self._removes_markers = removes_markers
+        self._removes = removes
         self._begun_before: dict[int, frozenset[int]] = {}
         """`SegmentSource.begun_before` by base offset, as of the start of the run."""
         self._cuts = self._log.cuts
@@ -173,7 +171,7 @@ class _Run:
             if count > 1 or not only_merge:
                 last_offset = group[-1].end_offset - 1
                 retention_ms = log.config.delete_retention_ms
-                rules = Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes_markers)
+                rules = Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes)
                 await self._rewrite(group, rules)
             self._left = self._left[count:]
 

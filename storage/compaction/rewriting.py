@@ -17,6 +17,13 @@ from ottla.storage.compaction.latest_offsets import RECORDS_PER_STEP, LatestOffs
 from ottla.storage.work_steps import Steps
 
 
+class Removable(NamedTuple):
+    """What may be removed after its delete horizon."""
+
+    markers: bool
+    tombstones: bool
+
+
 class Rules(NamedTuple):
     """The rules for one rewritten segment, which ends with `last_offset`.
 
@@ -29,7 +36,7 @@ class Rules(NamedTuple):
     delete_retention_ms: int
     last_offset: int
     last_of_producers: Container[int]
-    removes_markers: bool
+    removes: Removable
 
     def must_keep(self, header: BatchHeader) -> bool:
         """Return whether the batch is kept even if all its records are removed."""
@@ -44,7 +51,7 @@ class Rules(NamedTuple):
 
 def expire_marker(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | None]:
     """Return what remains of a marker without records. It is never emptied, because some clients cannot read that."""
-    if not rules.removes_markers or rules.must_keep(header):
+    if not rules.removes.markers or rules.must_keep(header):
         return batch
     if header.has_delete_horizon:
         return None if rules.now_ms >= header.base_timestamp else batch
@@ -60,7 +67,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     packed = memoryview(batch)[HEADER_BYTES:]
     data = decompress(codec(header.compression), packed)
     horizon = header.base_timestamp if header.has_delete_horizon else None
-    overdue = horizon is not None and rules.now_ms >= horizon
+    overdue = rules.removes.tombstones and horizon is not None and rules.now_ms >= horizon
     kept, count, newest, tombstones, position = bytearray(), 0, NO_TIMESTAMP, False, 0
     supersede = rules.latest.supersede
     records = enumerate(keyed_records(header, data, honest=True), 1)

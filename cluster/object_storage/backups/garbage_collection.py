@@ -1,8 +1,12 @@
 """Deletes this cluster's objects that neither the metadata nor a kept restore point needs.
 
-It reads no manifest. An object is needed if a chain uses its folder from an offset below the object's end. So objects
-whose commits were lost in a recovery of the quorum stay, and so does the last upload of a deposed leader.
+It reads no manifest. An object is needed if it overlaps the offsets for which some topic uses its folder. These have no
+end for the topic that uploads there. So objects whose commits were lost in a recovery of the quorum stay, and so does
+the last upload of a deposed leader.
 """
+
+from math import inf
+from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.backups.catalog import Catalog
@@ -24,7 +28,8 @@ class GarbageCollection:
         self._url = url
         self._kept = kept
         self._image = node.metadata.image
-        self._start_offsets: dict[str, int] = {}
+        self._used: dict[str, dict[UUID, tuple[int, float]]] = {}
+        """The first offset and the end, by folder and topic id. A restored topic shares the folder of its original."""
 
     async def delete_unused(self) -> int:
         """Return the number of deleted objects. Raises OttlaError, also if a kept restore point cannot be read."""
@@ -44,8 +49,8 @@ class GarbageCollection:
         now_ms = max([stored.modified_ms async for stored in points if stored.key == self._kept[-1].key], default=0)
         deleted = 0
         async for stored in stores.listing(self._url, logs_folder(node.cluster_id)):
-            name, start_offset = ObjectName.parse(stored.key), self._start_offsets.get(stored.key.rpartition("/")[0])
-            is_needed = name is not None and start_offset is not None and name.end_offset > start_offset
+            name, used = ObjectName.parse(stored.key), self._used.get(stored.key.rpartition("/")[0], {}).values()
+            is_needed = name and any(start < name.end_offset and name.base_offset < end for start, end in used)
             if not is_needed and now_ms - stored.modified_ms > MIN_AGE_MS:
                 with stores.using(self._url) as store:
                     await store.delete(stored.key)
@@ -53,9 +58,10 @@ class GarbageCollection:
         return deleted
 
     async def _mark(self, image: MetadataImage) -> None:
-        async for log in in_slices(log for logs in image.remote_logs.values() for log in logs.values()):
+        logs = ((topic_id, log) for topic_id, logs in image.remote_logs.items() for log in logs.values())
+        async for topic_id, log in in_slices(logs):
             # The URL is not compared, because two URLs may lead to one store.
             for chain in log.chains:
-                self._start_offsets[chain.folder] = min(
-                    log.start_offset, self._start_offsets.get(chain.folder, log.start_offset)
-                )
+                used = self._used.setdefault(chain.folder, {})
+                start, end = used.get(topic_id) or (log.start_offset, inf if f"/{topic_id}/" in chain.folder else 0)
+                used[topic_id] = min(start, log.start_offset), max(end, chain.end_offset)

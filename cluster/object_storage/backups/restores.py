@@ -10,6 +10,7 @@ from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.kraft.metadata.replies import Refused, Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
+from ottla.object_store.store import DamagedObjectError
 
 
 async def restore(
@@ -72,7 +73,10 @@ def _candidates(
         whose = f"cluster {cluster_id}" if cluster_id else "any cluster" if request.topic else "another cluster"
         raise ResourceNotFoundError(f"{url} has no restore point with topics of {whose}: check the URL")
     if request.at_ms is not None and request.at_ms < points[0].time_ms:
-        raise ResourceNotFoundError(f"the oldest restore point in {url} is from {_time(points[0])}: give a later time")
+        raise ResourceNotFoundError(
+            f"the oldest restore point of cluster {points[0].cluster_id} is from {_time(points[0])}: give a later "
+            "time, or another cluster with --cluster-id"
+        )
     return [point for point in points if request.at_ms is None or point.time_ms <= request.at_ms]
 
 
@@ -80,7 +84,10 @@ async def _newest(
     catalog: Catalog, url: str, points: list[RestorePoint], topic: str
 ) -> tuple[RestorePoint, SavedMetadata]:
     for point in reversed(points):
-        saved = await catalog.load(url, point)
+        try:
+            saved = await catalog.load(url, point)
+        except DamagedObjectError as error:
+            raise InvalidRequestError(f"{error}, or give a time before {_time(point)} with --at") from error
         if not topic or saved.image.topic(topic):
             return point, saved
     raise ResourceNotFoundError(

@@ -19,6 +19,7 @@ from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLo
 from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
+LOST = (MissingObjectError, DamagedObjectError)
 MANIFESTS_CACHED = 256
 """They take about 5 MB."""
 READ_BYTES_MAX = 2 * MAX_BATCH_BYTES
@@ -28,7 +29,7 @@ class ChainStore:
     """Finds chunks through the manifests, of which it caches the recent ones."""
 
     def __init__(self, stores: Stores) -> None:
-        self._stores = stores
+        self.stores = stores
         self._manifests = OrderedDict[str, list[ManifestEntry]]()
 
     async def walk(
@@ -61,7 +62,7 @@ class ChainStore:
     async def _children(self, chain: ObjectChain, parent: ManifestEntry) -> list[ManifestEntry]:
         try:
             entries = await self.manifest(chain, parent.name)
-        except (MissingObjectError, DamagedObjectError):
+        except LOST:
             # The previous object's manifest leads to all other records. The rest becomes a chunk without bytes.
             base_offset = _parse(chain, parent.name).base_offset
             earlier = [name async for name in self.names(chain) if parent.base_offset < name.end_offset <= base_offset]
@@ -76,7 +77,7 @@ class ChainStore:
 
     async def names(self, chain: ObjectChain) -> AsyncIterator[ObjectName]:
         """Yield the objects in a chain's folder, including those that were never committed."""
-        async for stored in self._stores.listing(chain.url, chain.folder):
+        async for stored in self.stores.listing(chain.url, chain.folder):
             if (name := ObjectName.parse(stored.key)) is not None and name.base_offset < name.end_offset:
                 yield name
 
@@ -85,7 +86,7 @@ class ChainStore:
         entries = self._manifests.get(name)
         if entries is None:
             parsed = _parse(chain, name)
-            with self._stores.using(chain.url) as store:
+            with self.stores.using(chain.url) as store:
                 data = await store.get(f"{chain.folder}/{name}", 0, min(parsed.manifest_bytes, READ_BYTES_MAX))
                 entries = decode_manifest(data, parsed, _where(chain, name))
         self._remember(name, entries)
@@ -100,14 +101,14 @@ class ChainStore:
     async def read_chunk(self, chain: ObjectChain, entry: ManifestEntry) -> Chunk:
         """Download a chunk, and check it."""
         position = await self._position(chain, entry)
-        with self._stores.using(chain.url) as store:
+        with self.stores.using(chain.url) as store:
             data = await store.get(f"{chain.folder}/{entry.name}", position, min(entry.stored_bytes, READ_BYTES_MAX))
             return decode_chunk(data, entry, _where(chain, entry.name))
 
     async def require_stored(self, chain: ObjectChain, entry: ManifestEntry) -> None:
         """Check that the store has the last byte of a chunk."""
         end = await self._position(chain, entry) + entry.stored_bytes
-        with self._stores.using(chain.url) as store:
+        with self.stores.using(chain.url) as store:
             if not await store.get(f"{chain.folder}/{entry.name}", end - 1, 1):
                 raise damaged(_where(chain, entry.name), "its end")
 
@@ -128,7 +129,7 @@ class ChainStore:
         """Upload the next object of a chain."""
         try:
             previous = await self.manifest(chain, chain.root.name)
-        except (MissingObjectError, DamagedObjectError):
+        except LOST:
             # One lost object must not end the backup of all later records.
             previous = [chain.root]
         previous = [entry for entry in previous if entry.end_offset > chain.first.base_offset]
@@ -139,10 +140,10 @@ class ChainStore:
         self, url: str, folder: str, previous: list[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
     ) -> list[ManifestEntry]:
         entries, parts = encode_object(previous, chunks, leader_epoch)
-        with self._stores.using(url) as store:
+        with self.stores.using(url) as store:
             if url.startswith("file:"):
                 # Without its mount, the folder would accept the object and hide it later.
-                await self._stores.require_not_emptied(store)
+                await self.stores.require_not_emptied(store)
             await store.put(f"{folder}/{entries[-1].name}", b"".join(parts))
         self._remember(entries[-1].name, entries)
         return entries

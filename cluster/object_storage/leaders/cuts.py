@@ -19,8 +19,8 @@ from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 HOLD_S = 3.0
 """High watermarks are released after this time, and the cut fails. It is below the timeout of a commit."""
 MARKERS_MS = 2500
-PIN_MS = 60_000
-"""Deleted records stay on the disk for at most this long because a cut needs them."""
+PIN_MS, PIN_BYTES = 60_000, 64 << 20
+"""Deleted records that a cut needs stay on the disk for this long, and then until their log has grown by this much."""
 ABANDONED_S = 15.0
 COLLECT_S = 1.0
 POLL_S = 0.002
@@ -39,6 +39,7 @@ class PartitionCut(NamedTuple):
     stable_offset: int
     end_offset: int
     open_transactions: dict[int, int]
+    log_bytes: int
 
 
 class Cut:
@@ -76,8 +77,10 @@ class LeaderCuts:
     def is_pinned(self, partition: Partition) -> bool:
         """Return whether the start of the local log must not move now."""
         cut = self.current
-        is_needed = partition in cut.starts or partition in cut.pending
-        return is_needed and self._node.clock.now_ms() < cut.began_ms + PIN_MS
+        if (pending := cut.pending.get(partition)) is None:
+            return partition in cut.starts
+        has_grown = partition.log.size_bytes > pending.log_bytes + PIN_BYTES or not partition.has_room
+        return not has_grown or self._node.clock.now_ms() < cut.began_ms + PIN_MS
 
     async def take_step(self, step: CutStep) -> None:
         """Hold and note high watermarks."""
@@ -105,27 +108,23 @@ class LeaderCuts:
             # Its first leader is still creating the log. Clients that keep creating topics must not prevent backups.
             cut.uploaded.append((identity, NO_REMOTE_LOG))
             return
-        partition, _ = self._leader(identity, leader_epoch)
+        partition, state = self._leader(identity, leader_epoch)
         start_offset, remote = cut.starts.pop(partition, (partition.start_offset, partition.remote))
         if partition.remote.is_downloading:
             cut.uploaded.append((identity, remote))
         elif remote.is_downloading:
             raise BackupError(f"{partition.name} has just been restored")
         else:
-            ends, transactions = (
-                (partition.last_stable_offset, partition.high_watermark),
-                partition.log.open_transactions,
-            )
-            cut.pending[partition] = PartitionCut(start_offset, remote, leader_epoch, *ends, dict(transactions))
+            # Until its followers answer, a new leader must assume that all records of earlier epochs are committed.
+            ends = partition.last_stable_offset, max(state.high_watermark, state.epoch_start_offset)
+            transactions, log_bytes = dict(partition.log.open_transactions), partition.log.size_bytes
+            cut.pending[partition] = PartitionCut(start_offset, remote, leader_epoch, *ends, transactions, log_bytes)
 
     def _leader(self, identity: TopicIdPartition, leader_epoch: int) -> tuple[Partition, LeaderState]:
         partition = self._node.replicas.partitions.get(identity)
         if partition is None:
             raise BackupError(f"partition {identity.partition} of topic {identity.topic_id} has no log here yet")
-        state = partition.leader_in(leader_epoch)
-        if state.high_watermark < state.epoch_start_offset:
-            raise BackupError(f"the new leader of {partition.name} waits for its in-sync replicas")
-        return partition, state
+        return partition, partition.leader_in(leader_epoch)
 
     async def _until_markers(self) -> None:
         """Wait for the markers of the transactions that are committed by now."""

@@ -2,12 +2,13 @@
 
 import asyncio
 
-from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
+from ottla.cluster.object_storage.leaders.lost_objects import accept_loss
 from ottla.cluster.replication.partition import Appended, Partition
-from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.work_steps import yield_to_loop
@@ -33,16 +34,22 @@ class Downloader:
         while place is not None:
             async with self._slots:
                 partition.require_writable(acks_all=True)
-                await self._append(partition, epoch, await self._chains.read_chunk(*place))
+                await self._append(partition, epoch, *place)
                 place = await anext(chunks, None)
             await _until_committed(partition, epoch)
         await _until_committed(partition, epoch)
         await self._commits.commit_log(partition, epoch, RemoteLog(version=remote.version))
 
-    async def _append(self, partition: Partition, epoch: int, chunk: Chunk) -> None:
+    async def _append(self, partition: Partition, epoch: int, chain: ObjectChain, entry: ManifestEntry) -> None:
+        try:
+            chunk = await self._chains.read_chunk(chain, entry)
+        except LOST as error:
+            chunk = accept_loss(self._node, partition, entry, error)
         await yield_to_loop()
         partition.leader_in(epoch)
-        partition.append_restored(_plain_batches(chunk, partition.log.log_end_offset), self._node.clock.wall_ms())
+        end = partition.log.log_end_offset
+        batches = _plain_batches(chunk, end, max(partition.log.epoch_at(end - 1), 0))
+        partition.append_restored(batches, self._node.clock.wall_ms())
         self._node.replicas.request_flush(partition)
 
 
@@ -51,15 +58,18 @@ async def _until_committed(partition: Partition, epoch: int) -> None:
         await committed
 
 
-def _plain_batches(chunk: Chunk, start_offset: int) -> bytes:
+def _plain_batches(chunk: Chunk, start_offset: int, last_epoch: int) -> bytes:
     """Return the committed batches without their producers, whose ids may be in use in this cluster (redpanda#31659).
 
     The last batch stays in any case, if only without records, so that the log ends where the chunk does.
+    last_epoch: for the batch that stands for lost records, which has none.
     """
     aborted, batches = AbortedBatches(chunk.aborted), []
     for position, header in iter_headers(chunk.batches):
         attributes = header.attributes & ~(TRANSACTIONAL_BIT | CONTROL_BIT)
         plain = header._replace(attributes=attributes, producer_id=-1, producer_epoch=-1, base_sequence=-1)
+        if header.partition_leader_epoch < last_epoch:
+            plain = plain._replace(partition_leader_epoch=last_epoch)
         if header.next_offset > start_offset and not header.is_control and header not in aborted:
             batches.append(seal(plain, chunk.batches[position + HEADER_BYTES : position + header.size]))
         elif header.next_offset == chunk.end_offset:

@@ -12,14 +12,17 @@ from enum import Enum
 from itertools import islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
 from ottla.cluster.object_storage.leaders.downloads import Downloader
+from ottla.cluster.object_storage.leaders.lost_objects import intact_chains
 from ottla.cluster.object_storage.leaders.retention import Retention
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -47,6 +50,7 @@ class Job(Enum):
     CLOSE_GAP = "find its objects"
     FORGET = "leave the previous store"
     REPLACE = "replace its backup"
+    REPAIR = "repair its backup"
     CUT = "upload for a restore point"
     FREE = "free its disk"
     EXPIRE = "delete remote records"
@@ -63,10 +67,12 @@ class _Failure(NamedTuple):
 class _Progress:
     """Of one partition. uploaded_ms: when it last had nothing to upload. failures: of jobs that are still due."""
 
-    __slots__ = ("failures", "is_busy", "retention_ms", "uploaded_ms")
+    __slots__ = ("failures", "is_busy", "retention_ms", "suspect_offset", "uploaded_ms")
 
     def __init__(self, now_ms: int) -> None:
         self.is_busy = False
+        self.suspect_offset: int | None = None
+        """An object from here on may be lost."""
         self.uploaded_ms = self.retention_ms = now_ms
         self.failures: dict[Job, _Failure] = {}
 
@@ -85,6 +91,8 @@ class LeaderScheduler:
         self.wake = asyncio.Event()
         self._node = node
         self._cuts = cuts
+        self._stores = chains.stores
+        self._commits = commits
         self._retention = retention
         self._uploader = uploads.Uploader(node, chains, commits)
         self._downloader = Downloader(node, chains, commits)
@@ -145,9 +153,11 @@ class LeaderScheduler:
 
     def _due_jobs(self, partition: Partition, progress: _Progress) -> Iterator[Job]:
         """Yield the most urgent first."""
-        if job := self._repair(partition):
+        if job := self._precondition(partition):
             yield job
             return
+        if progress.suspect_offset is not None:
+            yield Job.REPAIR
         if partition in self._cuts.current.pending:
             yield Job.CUT
             return
@@ -159,7 +169,7 @@ class LeaderScheduler:
         if not all(map(self._node.owns, partition.remote.chains)):
             yield Job.COPY
 
-    def _repair(self, partition: Partition) -> Job | None:
+    def _precondition(self, partition: Partition) -> Job | None:
         """Return a job that must come before all others."""
         remote, local = partition.remote, partition.log
         if remote.is_downloading:
@@ -168,8 +178,7 @@ class LeaderScheduler:
             return None
         if local.log_start_offset > remote.start_offset:
             return Job.CLOSE_GAP if local.log_start_offset > remote.end_offset else None
-        is_tiered = max(local.config.local_retention_ms, local.config.local_retention_bytes) >= 0
-        if remote.chains[0].url != self._node.url and not is_tiered:
+        if remote.chains[0].url != self._node.url:
             return Job.FORGET
         registration = self._node.metadata.image.partition(*partition.identity)
         if registration is not None and remote.leader_epoch < registration.unclean_epoch and partition.stays_local:
@@ -212,7 +221,7 @@ class LeaderScheduler:
             return False
         return (
             now_ms - progress.uploaded_ms > self._interval_ms
-            or _bytes_between(partition, start, end) >= uploads.OBJECT_BYTES
+            or uploads.bytes_between(partition, start, end) >= uploads.OBJECT_BYTES
         )
 
     def _run(self, job: Job, partition: Partition, epoch: int) -> Awaitable[None]:
@@ -222,11 +231,32 @@ class LeaderScheduler:
             Job.FORGET: self._uploader.forget_chains,
             Job.REPLACE: self._replace,
             Job.CUT: self._upload_cut,
-            Job.FREE: self._retention.free_disk,
+            Job.FREE: self._free,
+            Job.REPAIR: self._repair,
             Job.EXPIRE: self._retention.expire_chunks,
             Job.UPLOAD: self._upload,
             Job.COPY: self._copy,
         }[job](partition, epoch)
+
+    def suspect(self, partition: Partition, offset: int) -> None:
+        """Look for a lost object from an offset on, if this node leads the partition and has these records."""
+        progress = self._progress.get(partition)
+        if progress is not None and progress.suspect_offset is None and offset >= partition.log.log_start_offset:
+            progress.suspect_offset = offset
+
+    async def _repair(self, partition: Partition, epoch: int) -> None:
+        progress, remote = self._progress[partition], partition.remote
+        chains = await intact_chains(self._stores, partition, max(progress.suspect_offset or 0, remote.start_offset))
+        if chains != remote.chains:
+            await self._commits.commit_log(partition, epoch, replace(remote, chains=chains, last_epoch=-1))
+        progress.suspect_offset = None
+
+    async def _free(self, partition: Partition, epoch: int) -> None:
+        try:
+            await self._retention.free_disk(partition, epoch)
+        except LOST:
+            self.suspect(partition, partition.log.log_start_offset)
+            raise
 
     async def _upload(self, partition: Partition, epoch: int) -> None:
         end_offset, now_ms = partition.last_stable_offset, self._node.clock.now_ms()
@@ -274,20 +304,9 @@ class LeaderScheduler:
         if not local.config.is_backed_up:
             return f"does not upload: {URL_KEY} is not set"
         if local.config.compacts and partition.start_offset < local.log_start_offset:
-            return f"is not compacted while the records before offset {local.log_start_offset} are only remote"
+            return f"compaction keeps all tombstones, and the remote records before offset {local.log_start_offset}"
         if partition.uploaded_offset >= partition.last_stable_offset < partition.high_watermark:
             return f"uploads wait for the open transaction at offset {partition.last_stable_offset}"
         if 0 <= local.config.local_retention_bytes < local.size_bytes // 2:
             return "frees its disk in whole segments, once they are uploaded: a lower segment.bytes frees it sooner"
         return ""
-
-
-def _bytes_between(partition: Partition, start: int, end: int) -> int:
-    """Estimate the size of a range of offsets without reading the log."""
-    total = 0
-    for segment in reversed(partition.log.segments):
-        if segment.end_offset <= start or total >= uploads.OBJECT_BYTES:
-            break
-        if (overlap := min(end, segment.end_offset) - max(start, segment.base_offset)) > 0:
-            total += segment.size * overlap // (segment.end_offset - segment.base_offset)
-    return total

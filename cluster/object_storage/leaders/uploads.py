@@ -7,12 +7,13 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk, summary
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import partition_folder
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import PartitionCut
+from ottla.cluster.object_storage.leaders.lost_objects import accept_loss
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.remote_log import ObjectChain, RemoteLog
@@ -24,7 +25,8 @@ from ottla.storage.work_steps import yield_to_loop
 CHUNK_BYTES = 1 << 20
 OBJECT_BYTES = 8 << 20
 OBJECT_CHUNKS_MAX = 64
-UPLOADS_MAX = 4
+UPLOADS_MAX, SMALL_UPLOADS_MAX = 4, 16
+"""A restore point uploads a little of every active partition, which takes time but no memory."""
 FAILURE_PAUSE_S = 1.0
 
 
@@ -36,10 +38,11 @@ class Uploader:
         self._chains = chains
         self._commits = commits
         self._slots = asyncio.Semaphore(UPLOADS_MAX)
+        self._small_slots = asyncio.Semaphore(SMALL_UPLOADS_MAX)
 
     async def upload(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Upload and commit the next object. end_offset: at most the last stable offset."""
-        async with self._slot():
+        async with self._slot(bytes_between(partition, partition.uploaded_offset, end_offset)):
             remote = partition.remote
             chunks = await _read_object(partition, epoch, range(partition.uploaded_offset, end_offset), {})
             if not chunks:
@@ -76,15 +79,27 @@ class Uploader:
 
     async def copy(self, partition: Partition, epoch: int) -> None:
         """Copy one object's worth of records from the source of a restore, or from the previous store."""
-        remote = partition.remote
+        remote, start = partition.remote, partition.start_offset
         index = next(index for index, chain in enumerate(remote.chains) if not self._node.owns(chain))
         source, later, chunks = remote.chains[index], remote.chains[index + 1 :], list[Chunk]()
-        async for entry in self._chains.walk(source, lambda entry: entry.end_offset > remote.start_offset):
+        async for entry in self._chains.walk(source, lambda entry: entry.end_offset > start):
             if _is_full(chunks):
                 later = (replace(source, first=entry), *later)
                 break
-            chunks.append(await self._chains.read_chunk(source, entry))
-        chains = await self._with_object(partition, epoch, remote.chains[:index], chunks)
+            try:
+                chunks.append(await self._chains.read_chunk(source, entry))
+            except LOST as error:
+                local_start = partition.log.log_start_offset
+                if entry.base_offset < local_start:
+                    lost = replace(entry, end_offset=min(entry.end_offset, local_start))
+                    chunks.append(accept_loss(self._node, partition, lost, error))
+                if entry.end_offset > local_start:
+                    # The disk has the rest, which is uploaded again.
+                    remote, later = replace(remote, last_epoch=-1), ()
+                    break
+        chains = remote.chains[:index]
+        if chunks:
+            chains = await self._with_object(partition, epoch, chains, chunks)
         await self._commits.commit_log(partition, epoch, replace(remote, chains=chains + later))
 
     async def forget_chains(self, partition: Partition, epoch: int) -> None:
@@ -123,7 +138,7 @@ class Uploader:
     ) -> tuple[ObjectChain, ...]:
         chains: tuple[ObjectChain, ...] = ()
         while offsets:
-            async with self._slot():
+            async with self._slot(bytes_between(partition, offsets.start, offsets.stop)):
                 chunks = await _read_object(partition, epoch, offsets, open_transactions)
                 chains = await self._with_object(partition, epoch, chains, chunks)
             offsets = range(chains[-1].end_offset, offsets.stop)
@@ -143,8 +158,8 @@ class Uploader:
         return chains
 
     @asynccontextmanager
-    async def _slot(self) -> AsyncIterator[None]:
-        async with self._slots:
+    async def _slot(self, size_bytes: int) -> AsyncIterator[None]:
+        async with self._small_slots if size_bytes < OBJECT_BYTES // SMALL_UPLOADS_MAX else self._slots:
             try:
                 yield
             except ObjectStoreError:
@@ -190,3 +205,14 @@ def _read_chunk(
     )
     aborted.sort(key=lambda transaction: transaction.first_offset)
     return Chunk.of(range(offsets.start, end), partition.log.append_times(end - 1).last_ms, batches, aborted)
+
+
+def bytes_between(partition: Partition, start: int, end: int) -> int:
+    """Estimate the size of a range of offsets without reading the log."""
+    total = 0
+    for segment in reversed(partition.log.segments):
+        if segment.end_offset <= start or total >= OBJECT_BYTES:
+            break
+        if (overlap := min(end, segment.end_offset) - max(start, segment.base_offset)) > 0:
+            total += segment.size * overlap // (segment.end_offset - segment.base_offset)
+    return total

@@ -26,7 +26,7 @@ class Requirement(NamedTuple):
 INTERNAL_CHANGE = "ChangeInternalTopic"
 """The row for a request that creates, extends or deletes an internal topic."""
 STORE_CHANGE = "ChangeObjectStore"
-"""The row for a request that sets `remote.storage.url`."""
+"""The row for a request that changes a setting of backups."""
 FREE = Requirement({})
 _WRITE = Requirement({TOPIC: Operation.WRITE})
 _PRODUCE = Requirement(
@@ -90,8 +90,8 @@ REQUIRED: Mapping[str, Requirement] = {
         {TOPIC: Operation.CREATE, CLUSTER: Operation.CREATE}, "The client needs only one of these two rights."
     ),
     STORE_CHANGE: _ALTER_CLUSTER._replace(
-        note="To set `remote.storage.url`, a client needs cluster ALTER in addition to ALTER_CONFIGS, because the "
-        "store gets all records and credentials."
+        note="To change `remote.storage.url`, `backup.*` or `restore.*`, a client needs cluster ALTER in addition to "
+        "ALTER_CONFIGS, because it could get all records and credentials, or delete the backup."
     ),
     INTERNAL_CHANGE: _ALTER_CLUSTER._replace(
         note="To create, extend or delete an internal topic, such as `__audit_log`, a client needs cluster ALTER in "

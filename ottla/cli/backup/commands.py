@@ -156,7 +156,7 @@ def verify(
         source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
         points = (await admin.restore_points(url, cluster_id=source_id, at_ms=at_ms)).restore_points
         if not points:
-            common.fail("there is no such restore point: check --from, --at and --cluster-id")
+            common.fail("there is no such restore point: check the store, and any --from, --at and --cluster-id")
         if len(clusters := sorted({point.cluster_id for point in points})) > 1:
             common.fail(f"several clusters have backups there: choose one with --cluster-id: {', '.join(clusters)}")
         with common.progress_bar("verifying", points[-1].size_bytes) as advance:

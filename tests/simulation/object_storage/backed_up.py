@@ -7,6 +7,8 @@ from functools import partial
 from typing import Any
 
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.object_storage.backups import garbage_collection
+from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
 from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -177,3 +179,19 @@ async def backed_up_cluster(
         yield cluster
     finally:
         await cluster.stop()
+
+
+@asynccontextmanager
+async def restored(source: BackedUpCluster, url: str = URL) -> AsyncIterator[BackedUpCluster]:
+    await source.stop()
+    async with backed_up_cluster(seed=2, stores=source.stores, url=url) as cluster:
+        await cluster.restore()
+        yield cluster
+
+
+async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool) -> int:
+    objects, runtime = cluster.stores.objects, cluster.broker.object_storage.runtime
+    age_ms = garbage_collection.MIN_AGE_MS * after_a_day
+    objects |= {key: (data, modified_ms - age_ms) for key, (data, modified_ms) in objects.items()}
+    kept = await runtime.catalog.restore_points(URL, (await cluster.back_up()).cluster_id)
+    return await GarbageCollection(runtime._node, runtime.catalog, URL, kept).delete_unused()

@@ -1,34 +1,23 @@
-"""Restore points, restores and the deletion of objects."""
+"""Restores, and the deletion of objects."""
 
 import asyncio
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
-from itertools import count
-from typing import Any
-from unittest.mock import patch
 
 import pytest
 
 from ottla.client import cluster_check
-from ottla.cluster.object_storage.backups import garbage_collection
-from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
-from ottla.cluster.object_storage.backups.garbage_collection import GarbageCollection
+from ottla.cluster.groups import coordinators
+from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
 from ottla.cluster.object_storage.leaders import scheduler, uploads
-from ottla.cluster.object_storage.leaders.cuts import HOLD_S
-from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.security.authentication.passwords import password_changes
-from ottla.cluster.services.offsets import OffsetQuery
-from ottla.cluster.services.transaction_markers import MarkerWriter
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import acls, restore
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOPIC_KEYS
 from ottla.kraft.metadata.effective_config import config_layers, topic_config
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError, TopicExistsError
-from ottla.kraft.metadata.image import MetadataImage
-from ottla.kraft.metadata.records import QuotaPart
+from ottla.kraft.metadata.records import CLUSTER, QuotaPart
 from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import DamagedObjectError
@@ -36,50 +25,18 @@ from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
-from tests.simulation.messages.delays import publish_with_retries, request
 from tests.simulation.object_storage.backed_up import (
     COMPACTED,
     LIMIT_S,
     SMALL_SEGMENTS,
     TIERED,
     URL,
-    BackedUpCluster,
     backed_up_cluster,
+    collect_garbage,
     numbered,
+    restored,
 )
-from tests.simulation.transactions.clients import RawProducer, simulated
-
-ALL_STEPS = pytest.mark.parametrize("step", range(len(STEPS)))
-
-
-@asynccontextmanager
-async def restored(source: BackedUpCluster, url: str = URL) -> AsyncIterator[BackedUpCluster]:
-    await source.stop()
-    async with backed_up_cluster(seed=2, stores=source.stores, url=url) as cluster:
-        await cluster.restore()
-        yield cluster
-
-
-async def back_up_during(
-    cluster: BackedUpCluster, step: int, work: Callable[[], Awaitable[object]], wait_s: float = 2
-) -> None:
-    """Make one attempt at a restore point, which pauses after a step while the work can proceed."""
-    await cluster.back_up()
-    take_step, steps, tasks = ConsistentCut._take_step, count(), []
-
-    async def pausing(cut: ConsistentCut, *kinds: Any, is_first: bool = False) -> MetadataImage:
-        image = await take_step(cut, *kinds, is_first=is_first)
-        if next(steps) == step:
-            tasks.append(asyncio.ensure_future(work()))
-            await asyncio.wait(tasks, timeout=wait_s)
-        return image
-
-    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
-    try:
-        with patch.object(ConsistentCut, "_take_step", pausing):
-            await controller.object_storage.runtime.restore_points.create()
-    finally:
-        await tasks[0]
+from tests.simulation.transactions.clients import simulated
 
 
 @pytest.mark.parametrize("url", [URL, "az://other", ""])
@@ -132,104 +89,6 @@ async def test_a_restored_topic_serves_before_anything_is_downloaded() -> None:
             await cluster.fill(range(20, 22))
             status = await cluster.broker.object_storage.status()
             assert (status.sources, status.source_bytes) == ([URL], point.size_bytes)
-
-
-@pytest.mark.parametrize("step", range(1, len(STEPS)))
-@simulated
-async def test_a_transaction_that_commits_during_a_cut_is_aborted_with_its_offsets(step: int) -> None:
-    async with backed_up_cluster() as source:
-        await source.create({})
-        await source.commit_offset(1)
-        producer = await RawProducer(source, is_v2=True).init()
-        await producer.send("open")
-        await source.write("plain")
-        await source.commit_offset(2, producer)
-        await back_up_during(source, step, lambda: producer.end(commit=True))
-        await source.until_stable()
-        assert await source.read() == {0: "open", 1: "plain"}
-        async with restored(source) as cluster:
-            assert (await cluster.read(), await cluster.offset()) == ({1: "plain"}, 1)
-            assert (await RawProducer(cluster, is_v2=True).init()).id.producer_id > producer.id.producer_id
-
-
-@simulated
-async def test_a_cut_waits_for_the_markers_of_a_committed_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
-    write_markers = MarkerWriter.handle_rpc
-
-    async def late(*arguments: Any) -> Any:
-        await asyncio.sleep(1.5)
-        return await write_markers(*arguments)
-
-    monkeypatch.setattr(MarkerWriter, "handle_rpc", late)
-    async with backed_up_cluster() as source:
-        await source.create({})
-        producer = await RawProducer(source, is_v2=True).init()
-        await producer.send("committed")
-        await back_up_during(source, 0, lambda: producer.end(commit=True))
-        async with restored(source) as cluster:
-            assert await cluster.read() == {0: "committed"}
-
-
-@pytest.mark.parametrize("fault", ["took more than", "changed its leader"])
-@simulated
-async def test_a_cut_fails_if_a_transaction_could_commit_meanwhile(fault: str) -> None:
-    async def commit() -> None:
-        if fault == "changed its leader":
-            others = tuple(node_id for node_id in source.ids if node_id != source.coordinator.node_id)
-            move = q.Reassignment(topic=TRANSACTIONS_TOPIC, partition=0, replicas=others)
-            await source.change(q.AlterPartitionReassignments(reassignments=(move,)))
-        await producer.end(commit=True)
-
-    async with backed_up_cluster(3) as source:
-        await source.create({})
-        producer = await RawProducer(source, is_v2=True).init()
-        await producer.send("open")
-        with pytest.raises(BackupError, match=fault):
-            await back_up_during(source, 2, commit, 2 * HOLD_S)
-
-
-@ALL_STEPS
-@simulated
-async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> None:
-    """Each move writes the record to its next place, and then notes in the last place that it has left."""
-    retry_log, dead_letters = "g.t.retry-log", "g.dead-letters"
-
-    async def move_all() -> None:
-        await source.write("failed", topic=retry_log)
-        await source.commit_offset(1)
-        await publish_with_retries(source, "handler", request("delayed", "1", delay_ms=5000))
-        await source.write("resolved", topic=retry_log)
-        await source.write("redriven", topic=retry_log)
-        # The owner of a retry log cleans it.
-        await source.delete_before(await source.write("waiting", topic=retry_log), retry_log)
-        await source.write("left", topic=dead_letters)
-
-    async with backed_up_cluster() as source:
-        for topic in (TOPIC, retry_log, dead_letters):
-            await source.create({}, topic)
-        await source.commit_offset(0)
-        await source.write("waiting", topic=retry_log)
-        await back_up_during(source, step, move_all)
-        async with restored(source) as cluster:
-            retries = (await cluster.read(retry_log)).values()
-            assert "waiting" in retries
-            assert "failed" in retries or await cluster.offset() == 0
-            assert "redriven" in retries or not await cluster.read(dead_letters)
-            if "resolved" in retries:
-                await until(lambda: cluster.replica().high_watermark, LIMIT_S, "the delayed record")
-
-
-@ALL_STEPS
-@simulated
-async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int) -> None:
-    async with backed_up_cluster() as source:
-        await source.create({})
-        await publish_with_retries(source, "client", request("delayed", "1", delay_ms=5000))
-        await back_up_during(source, step, lambda: asyncio.sleep(6), 6)
-        async with restored(source) as cluster:
-            await cluster.offset_of(OffsetQuery.LATEST)
-            await until(lambda: cluster.replica().high_watermark, LIMIT_S, "the delayed record")
-            assert set((await cluster.read()).values()) == {"delayed"}
 
 
 @simulated
@@ -360,14 +219,6 @@ async def test_a_cluster_is_still_empty_after_its_check() -> None:
         assert await cluster.read() == {0: "kept"}
 
 
-async def collect_garbage(cluster: BackedUpCluster, *, after_a_day: bool) -> int:
-    objects, runtime = cluster.stores.objects, cluster.broker.object_storage.runtime
-    age_ms = garbage_collection.MIN_AGE_MS * after_a_day
-    objects |= {key: (data, modified_ms - age_ms) for key, (data, modified_ms) in objects.items()}
-    kept = await runtime.catalog.restore_points(URL, (await cluster.back_up()).cluster_id)
-    return await GarbageCollection(runtime._node, runtime.catalog, URL, kept).delete_unused()
-
-
 @simulated
 async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
     async with backed_up_cluster() as cluster, backed_up_cluster(seed=2, stores=cluster.stores) as neighbour:
@@ -390,20 +241,6 @@ async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
         await collect_garbage(cluster, after_a_day=False)
         assert ["/60-62-" in key for key in cluster.objects()] == [True]
         assert not await neighbour.verify(neighbours_point)
-
-
-@simulated
-async def test_records_are_uploaded_by_age_while_no_restore_point_is_possible() -> None:
-    async with backed_up_cluster(3) as cluster:
-        await cluster.create({})
-        await cluster.change(q.CreateTopics(topics=(q.NewTopic(name="offline", assignments=((3,),)),)))
-        await cluster.kill(3)
-        await cluster.configure({"backup.interval.ms": "3000"}, None)
-        await cluster.write("v")
-        await until(lambda: cluster.replica().uploaded_offset, LIMIT_S, "the upload")
-        with pytest.raises(OttlaError, match="offline-0 has no leader"):
-            await cluster.broker.object_storage.create_restore_point(3)
-        assert "offline-0 has no leader" in "".join(await cluster.broker.object_storage.problems())
 
 
 @simulated
@@ -439,13 +276,6 @@ async def test_a_folder_without_its_mount_gets_no_objects() -> None:
 
 
 @simulated
-async def test_a_topic_that_is_being_created_does_not_prevent_a_restore_point() -> None:
-    async with backed_up_cluster() as cluster:
-        creation = q.CreateTopics(topics=(q.NewTopic(name=TOPIC, partitions=200),))
-        await back_up_during(cluster, len(STEPS) - 2, lambda: cluster.change(creation))
-
-
-@simulated
 async def test_the_controller_ignores_outdated_changes_and_keeps_the_others_in_snapshots() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -469,24 +299,14 @@ async def test_a_new_store_needs_the_metadata_level_and_the_right_to_alter_the_c
         for operation, reason in ((acls.Operation.ALTER_CONFIGS, "ALTER"), (acls.Operation.ALTER, "raise-level 3")):
             acl = acls.Acl(pattern, acls.AclEntry(acls.EVERY_USER, "*", operation, acls.Permission.ALLOW))
             await cluster.change(q.CreateAcls(acls=(acl,)))
-            with pytest.raises(OttlaError, match=reason):
-                await cluster.configure({"remote.storage.url": "s3://attacker"}, None)
+            for key, value in (
+                ("remote.storage.url", "s3://x"),
+                ("remote.storage.url", ""),
+                ("backup.retention.ms", "0"),
+            ):
+                with pytest.raises(OttlaError, match=reason):
+                    await cluster.configure({key: value}, None)
         assert not cluster.stores.requests
-
-
-@simulated
-async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> None:
-    async with backed_up_cluster(3) as cluster:
-        await cluster.create({"min.insync.replicas": "3"})
-        producer = await RawProducer(cluster, is_v2=True, name="stuck").init()
-        await producer.send("v")
-        await cluster.back_up()
-        await cluster.kill(cluster.replica().leader().replicas[1])
-        await producer.end(commit=True)
-        attempt = asyncio.ensure_future(cluster.broker.object_storage.create_restore_point(10))
-        await until(lambda: attempt.done() or cluster.replica(TRANSACTIONS_TOPIC).leader().is_held, LIMIT_S, "the end")
-        with pytest.raises(OttlaError):
-            attempt.result()
 
 
 @simulated
@@ -513,3 +333,84 @@ async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition(monkeypatc
         await asyncio.sleep(15)
         await collect_garbage(cluster, after_a_day=True)
         assert not any(b"personal data" in data for data, _ in cluster.stores.objects.values())
+
+
+@simulated
+async def test_a_restored_copy_keeps_only_its_own_part_of_the_objects() -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.configure({"backup.retention.ms": "0"}, None)
+        await cluster.create({})
+        await cluster.fill(range(2))
+        await cluster.back_up()
+        assert "--at" in "".join((await cluster.restore(topic=TOPIC, new_name="copy")).notes)
+        await cluster.fill(range(2, 80))
+        await cluster.back_up()
+        await cluster.delete_before(79)
+        await collect_garbage(cluster, after_a_day=True)
+        assert len(cluster.objects()) == 2
+        assert (await cluster.read("copy"), await cluster.read()) == (numbered(range(2)), {79: "79"})
+
+
+@simulated
+async def test_an_old_backup_keeps_its_records_its_offsets_and_its_nodes_defaults(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1)
+    async with backed_up_cluster() as source:
+        source.static["message.max.bytes"] = "9000000"
+        await source.create({})
+        await source.write("v")
+        await source.commit_offset(1)
+        await source.back_up()
+        await source.stop()
+        await asyncio.sleep(8 * 24 * 3600)
+        async with restored(source) as cluster:
+            await asyncio.sleep(10)
+            assert (await cluster.read(), await cluster.offset()) == ({0: "v"}, 1)
+            assert cluster.replica().log.config.max_message_bytes == 9_000_000
+
+
+@simulated
+async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() -> None:
+    async with backed_up_cluster() as source:
+        await source.create({})
+        await source.write("deleted", key="a")
+        await source.back_up()
+        async with restored(source) as cluster:
+            await cluster.configure(COMPACTED)
+            await cluster.write(None, key="a")
+            for first in range(2, 82, 20):
+                await cluster.fill(range(first, first + 20))
+                await cluster.back_up()
+                await asyncio.sleep(1)
+            records = await cluster.records()
+            assert len(records) < 40
+            assert {record.key: record.value for record in records} == {b"a": None, b"k": b"81"}
+
+
+@simulated
+async def test_a_client_that_replaces_all_broker_settings_leaves_the_backup_on() -> None:
+    async with backed_up_cluster() as cluster:
+        change = KafkaConfigs(cluster.broker.admin, 1, {})._replacing_change((), CLUSTER)
+        assert cluster.broker.image.cluster_config.keys() - set(change.unset) == {"remote.storage.url"}
+
+
+@simulated
+async def test_a_coordinator_that_has_lost_its_disk_needs_no_store_and_reuses_no_offset() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.configure(
+            {"offsets.topic.replication.factor": "1", "unclean.leader.election.enable": "true"}, None
+        )
+        await cluster.create({})
+        for offset in range(5):
+            await cluster.commit_offset(offset)
+        await cluster.back_up()
+        cluster.stores.is_down, node = True, cluster.node(cluster.leader(OFFSETS_TOPIC).node_id)
+        await node.lose_folder()
+        await cluster.start(node.node_id)
+        assert not await cluster.commit_offset(9)
+        assert cluster.replica(OFFSETS_TOPIC).high_watermark == 6
+        cluster.stores.is_down = False
+        await cluster.back_up()
+        async with restored(cluster) as successor:
+            assert await successor.offset() == 9

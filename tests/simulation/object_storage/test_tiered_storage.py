@@ -250,18 +250,6 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
 
 
 @simulated
-async def test_the_disk_keeps_records_whose_object_is_lost() -> None:
-    async with backed_up_cluster() as cluster:
-        await cluster.create(SMALL_SEGMENTS)
-        await cluster.fill(range(60))
-        await cluster.back_up()
-        del cluster.stores.objects[key := cluster.objects()[1]]
-        await cluster.configure(TIERED)
-        await until_obstacle(cluster, f"cannot free its disk: {key} does not exist")
-        assert await cluster.read() == numbered(range(60))
-
-
-@simulated
 async def test_a_damaged_log_is_not_uploaded() -> None:
     """KAFKA-15401."""
     async with backed_up_cluster() as cluster:
@@ -395,7 +383,7 @@ async def test_an_unclean_leader_uses_no_uploaded_offset_again(configs: dict[str
         await cluster.start(*others)
         offset = await cluster.write("new")
         cluster.stores.is_down = False
-        if configs is COMPACTED:
+        if configs is COMPACTED and uncommitted:
             assert offset >= 40
             await cluster.back_up()
             await cluster.restore(topic=TOPIC, new_name="copy")

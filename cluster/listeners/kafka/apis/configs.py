@@ -15,6 +15,7 @@ from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS
 from ottla.kraft.metadata.effective_config import broker_resource
 from ottla.kraft.metadata.errors import InvalidConfigError, InvalidRequestError, Refusal
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS
 from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.wire.messages import alter_configs as whole
@@ -99,7 +100,8 @@ class KafkaConfigs:
         values = {each.name: each.value for each in wanted if each.value is not None}
         if len(values) < len(wanted):
             raise InvalidRequestError(f"a key of {resource.name} is null or occurs twice: leave a key out to unset it")
-        now = self._admin.image.config(resource)
+        # Kafka's clients do not know these keys, and must not turn the backup off by omitting them.
+        now = [key for key in self._admin.image.config(resource) if key not in BACKUP_KEYS]
         return ConfigChange(resource=resource, set=values, unset=tuple(key for key in now if key not in values))
 
     async def alter_incrementally(

@@ -1,0 +1,206 @@
+"""What happens while a restore point is cut."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from itertools import count
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
+from ottla.cluster.object_storage.leaders import cuts
+from ottla.cluster.object_storage.leaders.cuts import HOLD_S
+from ottla.cluster.object_storage.messages import BackupError
+from ottla.cluster.services.offsets import OffsetQuery
+from ottla.cluster.services.transaction_markers import MarkerWriter
+from ottla.errors import OttlaError
+from ottla.kraft.metadata import requests as q
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.lab.sim_cluster import until
+from tests.simulation.brokers import TOPIC
+from tests.simulation.messages.delays import publish_with_retries, request
+from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster, backed_up_cluster, restored
+from tests.simulation.transactions.clients import RawProducer, simulated
+
+ALL_STEPS = pytest.mark.parametrize("step", range(len(STEPS)))
+
+
+async def back_up_during(
+    cluster: BackedUpCluster, step: int, work: Callable[[], Awaitable[object]], wait_s: float = 2
+) -> None:
+    """Make one attempt at a restore point, which pauses after a step while the work can proceed."""
+    await cluster.back_up()
+    take_step, steps, tasks = ConsistentCut._take_step, count(), []
+
+    async def pausing(cut: ConsistentCut, *kinds: Any, is_first: bool = False) -> MetadataImage:
+        image = await take_step(cut, *kinds, is_first=is_first)
+        if next(steps) == step:
+            tasks.append(asyncio.ensure_future(work()))
+            await asyncio.wait(tasks, timeout=wait_s)
+        return image
+
+    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
+    try:
+        with patch.object(ConsistentCut, "_take_step", pausing):
+            await controller.object_storage.runtime.restore_points.create()
+    finally:
+        await tasks[0]
+
+
+@pytest.mark.parametrize("step", range(1, len(STEPS)))
+@simulated
+async def test_a_transaction_that_commits_during_a_cut_is_aborted_with_its_offsets(step: int) -> None:
+    async with backed_up_cluster() as source:
+        await source.create({})
+        await source.commit_offset(1)
+        producer = await RawProducer(source, is_v2=True).init()
+        await producer.send("open")
+        await source.write("plain")
+        await source.commit_offset(2, producer)
+        await back_up_during(source, step, lambda: producer.end(commit=True))
+        await source.until_stable()
+        assert await source.read() == {0: "open", 1: "plain"}
+        async with restored(source) as cluster:
+            assert (await cluster.read(), await cluster.offset()) == ({1: "plain"}, 1)
+            assert (await RawProducer(cluster, is_v2=True).init()).id.producer_id > producer.id.producer_id
+
+
+@simulated
+async def test_a_cut_waits_for_the_markers_of_a_committed_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
+    write_markers = MarkerWriter.handle_rpc
+
+    async def late(*arguments: Any) -> Any:
+        await asyncio.sleep(1.5)
+        return await write_markers(*arguments)
+
+    monkeypatch.setattr(MarkerWriter, "handle_rpc", late)
+    async with backed_up_cluster() as source:
+        await source.create({})
+        producer = await RawProducer(source, is_v2=True).init()
+        await producer.send("committed")
+        await back_up_during(source, 0, lambda: producer.end(commit=True))
+        async with restored(source) as cluster:
+            assert await cluster.read() == {0: "committed"}
+
+
+@pytest.mark.parametrize("fault", ["took more than", "changed its leader"])
+@simulated
+async def test_a_cut_fails_if_a_transaction_could_commit_meanwhile(fault: str) -> None:
+    async def commit() -> None:
+        if fault == "changed its leader":
+            others = tuple(node_id for node_id in source.ids if node_id != source.coordinator.node_id)
+            move = q.Reassignment(topic=TRANSACTIONS_TOPIC, partition=0, replicas=others)
+            await source.change(q.AlterPartitionReassignments(reassignments=(move,)))
+        await producer.end(commit=True)
+
+    async with backed_up_cluster(3) as source:
+        await source.create({})
+        producer = await RawProducer(source, is_v2=True).init()
+        await producer.send("open")
+        with pytest.raises(BackupError, match=fault):
+            await back_up_during(source, 2, commit, 2 * HOLD_S)
+
+
+@ALL_STEPS
+@simulated
+async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> None:
+    """Each move writes the record to its next place, and then notes in the last place that it has left."""
+    retry_log, dead_letters = "g.t.retry-log", "g.dead-letters"
+
+    async def move_all() -> None:
+        await source.write("failed", topic=retry_log)
+        await source.commit_offset(1)
+        await publish_with_retries(source, "handler", request("delayed", "1", delay_ms=5000))
+        await source.write("resolved", topic=retry_log)
+        await source.write("redriven", topic=retry_log)
+        # The owner of a retry log cleans it.
+        await source.delete_before(await source.write("waiting", topic=retry_log), retry_log)
+        await source.write("left", topic=dead_letters)
+
+    async with backed_up_cluster() as source:
+        for topic in (TOPIC, retry_log, dead_letters):
+            await source.create({}, topic)
+        await source.commit_offset(0)
+        await source.write("waiting", topic=retry_log)
+        await back_up_during(source, step, move_all)
+        async with restored(source) as cluster:
+            retries = (await cluster.read(retry_log)).values()
+            assert "waiting" in retries
+            assert "failed" in retries or await cluster.offset() == 0
+            assert "redriven" in retries or not await cluster.read(dead_letters)
+            if "resolved" in retries:
+                await until(lambda: cluster.replica().high_watermark, LIMIT_S, "the delayed record")
+
+
+@ALL_STEPS
+@simulated
+async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int) -> None:
+    async with backed_up_cluster() as source:
+        await source.create({})
+        await publish_with_retries(source, "client", request("delayed", "1", delay_ms=5000))
+        await back_up_during(source, step, lambda: asyncio.sleep(6), 6)
+        async with restored(source) as cluster:
+            await cluster.offset_of(OffsetQuery.LATEST)
+            await until(lambda: cluster.replica().high_watermark, LIMIT_S, "the delayed record")
+            assert set((await cluster.read()).values()) == {"delayed"}
+
+
+@simulated
+async def test_records_are_uploaded_by_age_while_no_restore_point_is_possible() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.create({})
+        await cluster.change(q.CreateTopics(topics=(q.NewTopic(name="offline", assignments=((3,),)),)))
+        await cluster.kill(3)
+        await cluster.configure({"backup.interval.ms": "3000"}, None)
+        await cluster.write("v")
+        await until(lambda: cluster.replica().uploaded_offset, LIMIT_S, "the upload")
+        with pytest.raises(OttlaError, match="offline-0 has no leader"):
+            await cluster.broker.object_storage.create_restore_point(3)
+        assert "offline-0 has no leader" in "".join(await cluster.broker.object_storage.problems())
+
+
+@simulated
+async def test_a_topic_that_is_being_created_does_not_prevent_a_restore_point() -> None:
+    async with backed_up_cluster() as cluster:
+        creation = q.CreateTopics(topics=(q.NewTopic(name=TOPIC, partitions=200),))
+        await back_up_during(cluster, len(STEPS) - 2, lambda: cluster.change(creation))
+
+
+@simulated
+async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await cluster.create({"min.insync.replicas": "3"})
+        producer = await RawProducer(cluster, is_v2=True, name="stuck").init()
+        await producer.send("v")
+        await cluster.back_up()
+        await cluster.kill(cluster.replica().leader().replicas[1])
+        await producer.end(commit=True)
+        attempt = asyncio.ensure_future(cluster.broker.object_storage.create_restore_point(10))
+        await until(lambda: attempt.done() or cluster.replica(TRANSACTIONS_TOPIC).leader().is_held, LIMIT_S, "the end")
+        with pytest.raises(OttlaError):
+            attempt.result()
+
+
+@simulated
+async def test_a_slow_cut_keeps_the_records_that_are_deleted_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def write_and_delete() -> None:
+        await cluster.delete_before(await cluster.write("v") + 1)
+
+    monkeypatch.setattr(cuts, "PIN_MS", 0)
+    async with backed_up_cluster() as cluster:
+        await cluster.create({})
+        await back_up_during(cluster, 0, write_and_delete)
+
+
+@simulated
+async def test_a_new_leader_without_enough_replicas_does_not_prevent_a_restore_point() -> None:
+    async with backed_up_cluster(3) as source:
+        await source.create({"min.insync.replicas": "3"})
+        await source.write("acknowledged")
+        await source.kill(source.leader(TOPIC).node_id)
+        await source.back_up()
+        assert source.replica().high_watermark == 0
+        async with restored(source) as cluster:
+            assert await cluster.read() == {0: "acknowledged"}
