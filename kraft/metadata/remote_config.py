@@ -48,7 +48,7 @@ class RemoteBrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=do
     ] = ""
     remote_storage_cache_bytes: Annotated[
         int, Meta(ge=1 << 20, le=INT64_MAX, description="The memory of a node for downloaded records.")
-    ] = 48 << 20
+    ] = 32 << 20
     backup_interval_ms: Annotated[
         int, Meta(ge=1000, le=INT32_MAX, description="The time between two restore points.")
     ] = 300_000

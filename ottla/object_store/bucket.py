@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import timedelta
 from functools import cache
+from typing import Any
 
 from obstore.exceptions import GenericError
 from obstore.store import from_url
@@ -43,12 +44,16 @@ class BucketStore(ObjectStore):
     def __init__(self, url: str) -> None:
         self.url = url
         self._credentials, self._endpoint = _CREDENTIALS[url[:2]], _ENDPOINT[url[:2]]
+        # A signature over the body takes more processor time than the rest of an upload. Objects have checksums.
+        is_unsigned = url.startswith("s3:") and "AWS_UNSIGNED_PAYLOAD" not in os.environ
+        options: dict[str, Any] = {"unsigned_payload": True} if is_unsigned else {}
         try:
             # All default endpoints use TLS, so `allow_http` affects only one that was given as http://.
             self._bucket = from_url(
                 url,
                 client_options={"allow_http": True, "timeout": timedelta(seconds=TIMEOUT_MAX_S)},
                 retry_config={"max_retries": 2, "retry_timeout": timedelta(seconds=15)},
+                **options,
             )
         except Exception:  # noqa: BLE001 - obstore's errors have no common base
             raise ObjectStoreError(

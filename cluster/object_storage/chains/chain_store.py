@@ -2,6 +2,7 @@
 
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable, Sequence
+from io import BytesIO
 
 from msgspec.structs import replace
 
@@ -18,6 +19,7 @@ from ottla.cluster.object_storage.stores import Stores
 from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
 from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
+from ottla.storage.work_steps import yield_to_loop
 
 LOST = (MissingObjectError, DamagedObjectError)
 MANIFESTS_CACHED = 256
@@ -140,11 +142,16 @@ class ChainStore:
         self, url: str, folder: str, previous: list[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
     ) -> list[ManifestEntry]:
         entries, parts = encode_object(previous, chunks, leader_epoch)
+        data = BytesIO()
+        for part in parts:
+            # New pages are slow to touch: one copy of the whole object would delay acknowledgements.
+            data.write(part)
+            await yield_to_loop()
         with self.stores.using(url) as store:
             if url.startswith("file:"):
                 # Without its mount, the folder would accept the object and hide it later.
                 await self.stores.require_not_emptied(store)
-            await store.put(f"{folder}/{entries[-1].name}", b"".join(parts))
+            await store.put(f"{folder}/{entries[-1].name}", data.getvalue())
         self._remember(entries[-1].name, entries)
         return entries
 

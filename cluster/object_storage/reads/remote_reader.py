@@ -48,15 +48,22 @@ class RemoteReader:
             if (error := self._request(partition, offset)) is not None:
                 raise copy(error)
             raise DownloadPendingError(f"offset {offset} of {partition.name} is still being downloaded: try again")
-        for ahead in () if self.cache.is_full or self._slots.locked() else cached.read_ahead:
-            if ahead < local_start and self.cache.find(partition.identity, ahead) is None:
-                self._request(partition, ahead)
+        if not self.cache.is_full and not self._slots.locked():
+            self._read_ahead(partition, cached.read_ahead)
         read = cached.read(range(offset, local_start), max_bytes, min_one_batch=min_one_batch)
         return read, [
             transaction
             for transaction in cached.chunk.aborted
             if max(offset, transaction.first_offset) < read.next_offset and offset <= transaction.last_offset
         ]
+
+    def _read_ahead(self, partition: Partition, offsets: list[int]) -> None:
+        # The last offset may be the first of the next object.
+        if following := self.cache.find(partition.identity, offsets[-1]):
+            offsets = offsets + following.read_ahead
+        for offset in offsets[:READ_AHEAD_CHUNKS]:
+            if offset < partition.log.log_start_offset and self.cache.find(partition.identity, offset) is None:
+                self._request(partition, offset)
 
     def _request(self, partition: Partition, offset: int) -> OttlaError | None:
         downloads = self._downloads.setdefault(partition, {})
