@@ -55,11 +55,11 @@ IGNORED = MappingProxyType(
         "The sampling of Kafka's metrics and quotas": """
             metrics.num.samples metrics.recording.level metrics.sample.window.ms kafka.metrics.polling.interval.secs
             auto.include.jmx.reporter controller.performance.* *quota.window.num *quota.window.size.seconds""",
+        "The plugins and threads of Kafka's tiered storage": """
+            remote.fetch.* remote.list.* remote.log.index.* remote.log.manager.* remote.log.metadata.*
+            remote.log.reader.* remote.log.storage.manager.* follower.fetch.last.tiered.offset.enable""",
         "Details of features that Ottla does not have; clients that use such a feature get an error": """
-            group.share.* share.coordinator.*
-            group.streams.* remote.fetch.* remote.list.* remote.log.index.* remote.log.manager.* remote.log.metadata.*
-            remote.log.reader.* remote.log.storage.manager.*
-            follower.fetch.last.tiered.offset.enable delegation.token.expiry.* delegation.token.max.lifetime.ms
+            group.share.* share.coordinator.* group.streams.* delegation.token.expiry.* delegation.token.max.lifetime.ms
             sasl.kerberos.* unstable.*""",
         "How a Kafka broker logs in to other brokers; Ottla's nodes use certificates": """
             sasl.login.connect.timeout.ms sasl.login.read.timeout.ms sasl.login.refresh.* sasl.login.retry.*
