@@ -176,8 +176,9 @@ class AdminService:
 
     async def _check_backup_settings(self, caller: Caller, request: AlterConfigs) -> None:
         changes = [change for change in request.changes if change.resource == CLUSTER]
-        if any(not BACKUP_KEYS.isdisjoint((*change.set, *change.unset)) for change in changes):
-            self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
+        if all(BACKUP_KEYS.isdisjoint((*change.set, *change.unset)) for change in changes):
+            return
+        self._authorizer.authorize(caller, STORE_CHANGE, *THE_CLUSTER)
         texts = {change.set.get(URL_KEY, "") for change in changes}
         for url in sorted(set(map(BROKER_KEYS[URL_KEY].parse, texts)) - {"", store_url(self.image)}):
             if self.check_store is not None and self.image.metadata_level >= OBJECT_STORAGE_LEVEL:

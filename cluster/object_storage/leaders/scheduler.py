@@ -281,6 +281,7 @@ class LeaderScheduler:
             await self._uploader.copy(partition, epoch)
         finally:
             self._copies -= 1
+        if all(map(self._node.owns, partition.remote.chains)):
             self.wake.set()
 
     def problems(self) -> list[str]:
