@@ -23,6 +23,7 @@ from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
+from ottla.storage.errors import OffsetOutOfRangeError
 from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.transactions.clients import TransactionCluster, retried
@@ -106,9 +107,14 @@ class BackedUpCluster(TransactionCluster):
         offset = await self.offset_of(OffsetQuery.EARLIEST, topic=topic, number=number)
         await self.offset_of(OffsetQuery.LATEST, topic=topic, number=number)
         records: list[Record] = []
-        while (fetched := await retried(partial(self.fetch_once, offset, topic, number))).batches:
-            records += (record for record in decode_batches(fetched.batches) if record.offset >= offset)
-            offset = fetched.next_offset
+        try:
+            while (fetched := await retried(partial(self.fetch_once, offset, topic, number))).batches:
+                records += (record for record in decode_batches(fetched.batches) if record.offset >= offset)
+                offset = fetched.next_offset
+        except OffsetOutOfRangeError:
+            # Retention may overtake a reader.
+            assert offset < await self.offset_of(OffsetQuery.EARLIEST, topic=topic, number=number)
+            return await self.records(topic, number)
         return records
 
     async def read(self, topic: str = TOPIC, number: int = 0) -> dict[int, str]:
