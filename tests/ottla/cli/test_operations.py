@@ -18,8 +18,8 @@ from tests.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("nightly")
 
 DOCS = Path(__file__).parents[3] / "docs"
-# tests/integration/hosts and test_transactions.py run these pages.
-RUN_ELSEWHERE = {DOCS / "operations" / name for name in ("hosts.md", "backup.md", "transactions.md")}
+# tests/integration/hosts, test_host_nodes.py and test_transactions.py run these pages.
+RUN_ELSEWHERE = {DOCS / "operations" / name for name in ("hosts.md", "backup.md", "cores.md", "transactions.md")}
 PAGES = [DOCS / "OPERATIONS.md", *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE)]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
@@ -83,7 +83,13 @@ def test_every_command_does_what_the_page_says(
     _fewer_and_more_nodes(run, cluster)
     _a_lost_majority(run, cluster)
     # `local up` runs `server`, and only a signal ends the next two commands. test_retries.py runs `retries give-up`.
-    run.done += ["server", "dead-letters redrive billing --every 10m", "run --http", "retries give-up GROUP NUMBER"]
+    # test_host_nodes.py runs `server --nodes`.
+    run.done += [
+        "server --nodes",
+        "dead-letters redrive billing --every 10m",
+        "run --http",
+        "retries give-up GROUP NUMBER",
+    ]
     assert [each for each in documented() if not any(line.startswith(each) for line in run.done)] == []
 
 
