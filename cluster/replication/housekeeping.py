@@ -154,10 +154,7 @@ class Housekeeping:
         registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
         done = await partition.log.compact(
-            high_watermark=end_offset,
-            now_ms=now_ms,
-            all_in_sync=all_in_sync,
-            is_whole=partition.log.log_start_offset <= partition.start_offset,
+            high_watermark=end_offset, now_ms=now_ms, all_in_sync=all_in_sync, is_whole=not partition.has_remote_part
         )
         if done.unreadable:
             log.warning(

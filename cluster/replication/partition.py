@@ -114,6 +114,16 @@ class Partition:
         return remote.start_offset if remote.chains else max(remote.start_offset, self.log.log_start_offset)
 
     @property
+    def local_start_offset(self) -> int:
+        """The first offset that clients read from the disk. The log may still have deleted records before it."""
+        return max(self.remote.start_offset, self.log.log_start_offset)
+
+    @property
+    def has_remote_part(self) -> bool:
+        """Whether some records are only in an object store."""
+        return self.start_offset < self.log.log_start_offset
+
+    @property
     def uploaded_offset(self) -> int:
         """Where the next upload begins."""
         return max(self.remote.end_offset, self.start_offset)

@@ -94,9 +94,9 @@ class Fetched(NamedTuple):
         gets the error pauses (librdkafka for half a second). Nor is a failed download, which a client would repeat
         without a pause.
         """
-        if isinstance(self.error, UnknownLeaderEpochError | ObjectStoreError):
-            return False
-        return self.error is not None or self.read_from >= 0
+        if self.error is None:
+            return self.read_from >= 0
+        return not isinstance(self.error, UnknownLeaderEpochError | ObjectStoreError)
 
 
 class FetchService:
@@ -199,7 +199,8 @@ class FetchService:
 
     async def _wait_for_downloads(self, under_way: "_PartialFetch", requests: Sequence[FetchPosition]) -> None:
         """Report pending downloads as errors only if there is nothing else: clients pause after an error."""
-        await self._wait(under_way, requests, DOWNLOAD_WAIT_S, 1)
+        if not under_way.is_over(1):
+            await self._wait(under_way, requests, DOWNLOAD_WAIT_S, 1)
         if any(len(result.batches) for result in under_way.results):
             under_way.results = [
                 result._replace(error=None) if isinstance(result.error, DownloadPendingError) else result

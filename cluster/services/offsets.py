@@ -64,7 +64,7 @@ class OffsetService:
             if spec is OffsetQuery.EARLIEST:
                 return OffsetFound(None, partition.start_offset, -1, epoch)
             if spec is OffsetQuery.EARLIEST_LOCAL:
-                return OffsetFound(None, max(partition.start_offset, partition.log.log_start_offset), -1, epoch)
+                return OffsetFound(None, partition.local_start_offset, -1, epoch)
             if spec is OffsetQuery.LATEST_TIERED:
                 remote = partition.remote
                 return OffsetFound(None, remote.end_offset - 1 if remote.chains else -1, -1, remote.last_epoch)
@@ -92,7 +92,7 @@ class OffsetService:
             local = await partition.log.max_timestamp(end_offset=end_offset)
         else:
             local = await partition.log.offset_for_timestamp(timestamp_ms, end_offset=end_offset)
-        if self._remote is not None and partition.start_offset < partition.log.log_start_offset:
+        if self._remote is not None and partition.has_remote_part:
             remote = await self._remote().offset_for_timestamp(partition, timestamp_ms)
             if remote and (timestamp_ms is not None or local is None or remote.timestamp_ms >= local.timestamp_ms):
                 return remote

@@ -320,7 +320,7 @@ def _replica_log(found: Partition, obstacle: str) -> pb.ReplicaLog:
         log_end_offset=found.log.log_end_offset,
         offset_lag=offset_lag(found),
         leads=isinstance(found.role, LeaderState),
-        local_start_offset=max(found.start_offset, found.log.log_start_offset),
+        local_start_offset=found.local_start_offset,
         remote_bytes=found.remote.size_bytes,
         uploaded_offset=found.uploaded_offset,
         obstacle=obstacle,

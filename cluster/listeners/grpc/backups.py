@@ -17,12 +17,11 @@ from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.authorization.requirements import STORE_CHANGE
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import admin_pb2 as pb
 
 DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S = 60.0, 3600.0
 RESPONSE_S = 3.0
-NAME_LENGTH_MAX = 249
-"""Errors repeat names, and must fit into a call's trailers."""
 
 
 class BackupServices(NamedTuple):
@@ -120,8 +119,9 @@ class GrpcBackups(GrpcTransactionAdmin):
 
     async def _checked_url(self, context: Context, url: str, *names: str) -> str:
         """Return the store of a request. End the call if the request is invalid or the caller's right is in doubt."""
-        if (length := max(map(len, names), default=0)) > NAME_LENGTH_MAX:
-            reason = f"a name in the request has {length} characters: the maximum is {NAME_LENGTH_MAX}"
+        # Errors repeat names, and must fit into a call's trailers.
+        if (length := max(map(len, names), default=0)) > MAX_NAME_LENGTH:
+            reason = f"a name in the request has {length} characters: the maximum is {MAX_NAME_LENGTH}"
             await abort(context, InvalidRequestError(reason))
         try:
             await self._admin.confirm_acls()

@@ -42,7 +42,7 @@ async def intact_chains(stores: Stores, partition: Partition, offset: int) -> tu
             with stores.using(chain.url) as store:
                 await stores.require_not_emptied(store)
             log.error("an object is lost", partition=partition.name, error=str(error))
-            if partition.log.log_start_offset <= partition.start_offset:
+            if not partition.has_remote_part:
                 return ()
             name = ObjectName.parse(entry.name)
             end = min(entry.base_offset, name.base_offset if name else 0)

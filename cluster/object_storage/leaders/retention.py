@@ -97,7 +97,7 @@ class Retention:
     async def free_disk(self, partition: Partition, epoch: int) -> None:
         """Apply the local retention, if all nodes see the store and it has the objects now. Raises OttlaError."""
         remote = partition.remote
-        start = max(partition.log.log_start_offset, remote.start_offset)
+        start = partition.local_start_offset
         end = self.freeable_offset(partition, remote.end_offset)
         async with self._slots:
             await self._store_check.require_shared(self._node.require_url())

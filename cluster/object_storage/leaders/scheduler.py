@@ -176,7 +176,7 @@ class LeaderScheduler:
             return Job.DOWNLOAD
         if not remote.chains:
             return None
-        if local.log_start_offset > remote.start_offset:
+        if partition.has_remote_part:
             return Job.CLOSE_GAP if local.log_start_offset > remote.end_offset else None
         if remote.chains[0].url != self._node.url:
             return Job.FORGET
@@ -197,7 +197,7 @@ class LeaderScheduler:
         expired = self._retention.freeable_offset(partition, partition.last_stable_offset)
         if expired > partition.uploaded_offset:
             jobs.append(Job.UPLOAD)
-        if local.config.compacts and local.log_start_offset <= remote.start_offset and self._is_outdated(partition):
+        if local.config.compacts and not partition.has_remote_part and self._is_outdated(partition):
             jobs.append(Job.REPLACE)
         if not jobs:
             progress.retention_ms = now_ms + self._node.config.log_retention_check_interval_ms
@@ -304,7 +304,7 @@ class LeaderScheduler:
             return f"is being restored: offset {local.log_end_offset} of {partition.remote.end_offset}"
         if not local.config.is_backed_up:
             return f"does not upload: {URL_KEY} is not set"
-        if local.config.compacts and partition.start_offset < local.log_start_offset:
+        if local.config.compacts and partition.has_remote_part:
             return f"compaction keeps all tombstones, and the remote records before offset {local.log_start_offset}"
         if partition.uploaded_offset >= partition.last_stable_offset < partition.high_watermark:
             return f"uploads wait for the open transaction at offset {partition.last_stable_offset}"
