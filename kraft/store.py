@@ -113,11 +113,11 @@ class RaftStore:
         """Drop an old log that was left behind by a crash after the snapshot was renamed (bug R10)."""
         log, meta = self._log, self._snapshot.meta if self._snapshot else None
         first = FIRST_INDEX if meta is None else meta.index + 1
-        if log.log_start_offset > first:
+        if log.local_start_offset > first:
             raise LogDamagedError(
-                f"{self._folder}: entries {first} to {log.log_start_offset - 1} are in no snapshot and not in the log"
+                f"{self._folder}: entries {first} to {log.local_start_offset - 1} are in no snapshot and not in the log"
             )
-        if meta is None or log.log_start_offset == first:
+        if meta is None or log.local_start_offset == first:
             return
         if log.log_end_offset < first or log.epoch_at(meta.index) != meta.term:
             log.truncate_fully_and_start_at(first)
@@ -150,7 +150,7 @@ class RaftStore:
 
     def _read_entries(self) -> list[Entry]:
         log, entries = self._log, list[Entry]()
-        offset = log.log_start_offset
+        offset = log.local_start_offset
         while offset < log.log_end_offset:
             data = log.read(offset, _READ_BYTES, end_offset=log.log_end_offset)
             for position, header in iter_headers(data):
@@ -276,14 +276,14 @@ class RaftStore:
     async def compact(self, first_index: int) -> None:
         """Let the log begin at `first_index`; whole segments before it are deleted. Raises LogOfflineError."""
         log = self._log
-        if not log.log_start_offset < first_index <= log.log_end_offset:
+        if not log.local_start_offset < first_index <= log.log_end_offset:
             return
         assert self._snapshot is not None and first_index <= self._snapshot.meta.index + 1, (  # noqa: PT018
             f"the log cannot begin at {first_index} with the snapshot {self.snapshot}"
         )
-        log.advance_log_start(first_index)
+        log.advance_local_start(first_index)
         # Retention by time is off, so only segments before the log start are deleted.
-        await log.delete_expired(0, log.log_start_offset)
+        await log.delete_expired(0, log.local_start_offset)
 
     async def close_store(self) -> None:
         """Close all files. Raises OttlaError when the last checkpoint fails."""

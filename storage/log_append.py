@@ -148,7 +148,7 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
     log.check_online()
     begun_ms, now = times or AppendTimes(log.clock_ms, log.clock_ms)
     log.set_clock(max(log.clock_ms, now))
-    start, expected, first = log.log_start_offset, log.log_end_offset, parse_header(batches)
+    start, expected, first = log.local_start_offset, log.log_end_offset, parse_header(batches)
     inside = start == expected and first.base_offset < start <= first.last_offset
     if inside:
         expected = first.base_offset
@@ -164,7 +164,7 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
     for position, header in headers:
         log.epochs.assign(header.partition_leader_epoch, header.base_offset)
         log.producers.update(header, header.base_offset, now, marker_at(batches, position, header))
-    log.advance_log_start(start)
+    log.advance_local_start(start)
     return AppendInfo(headers[0][1].base_offset, log.log_end_offset, False, -1)
 
 

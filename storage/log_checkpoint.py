@@ -27,7 +27,7 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     metadata_level: that of the log's formats. The log keeps it after a restart, before the node knows the metadata.
     """
 
-    log_start_offset: int
+    local_start_offset: int = msgspec.field(name="log_start_offset")
     recovery_point: int
     sequence: int
     segment: tuple[int, int]

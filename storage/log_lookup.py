@@ -53,9 +53,9 @@ def read(
     log: LogState, offset: int, max_bytes: int, end_offset: int, min_one_batch: bool, reads: DiskReads
 ) -> memoryview:
     """Read whole batches, as PartitionLog.read describes."""
-    if not log.log_start_offset <= offset <= log.log_end_offset:
+    if not log.local_start_offset <= offset <= log.log_end_offset:
         raise OffsetOutOfRangeError(
-            f"{log.folder}: offset {offset} is outside {log.log_start_offset} to {log.log_end_offset}"
+            f"{log.folder}: offset {offset} is outside {log.local_start_offset} to {log.log_end_offset}"
         )
     end = min(end_offset, log.log_end_offset)
     if offset >= end or not (max_bytes or min_one_batch):
@@ -109,7 +109,7 @@ def appended_since(log: LogState, when_ms: int) -> int:
     """Return the first offset of the first segment with an append at or after this time."""
     for segment in log.segments:
         if segment.last_append_ms >= when_ms:
-            return max(segment.base_offset, log.log_start_offset)
+            return max(segment.base_offset, log.local_start_offset)
     return log.log_end_offset
 
 
@@ -144,12 +144,12 @@ def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> Wit
     LogDamagedError, OSError.
     """
     for segment in list(log.segments):
-        if segment.max_timestamp < timestamp_ms or segment.end_offset <= log.log_start_offset:
+        if segment.max_timestamp < timestamp_ms or segment.end_offset <= log.local_start_offset:
             continue
         if segment.base_offset >= end_offset:
             break
         yield from read_in_steps(segment.load_indexes)
-        start = max(log.log_start_offset, segment.times.offset_before(timestamp_ms))
+        start = max(log.local_start_offset, segment.times.offset_before(timestamp_ms))
         headers = _Headers(segment, start)
         while place := (yield from headers.next()):
             position, header = place
@@ -158,7 +158,7 @@ def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> Wit
             if header.max_timestamp < timestamp_ms:
                 continue
             batch = yield from read_in_steps(partial(_read_batch, segment, position, header))
-            if record := (yield from batch.first_at_or_after(timestamp_ms, range(log.log_start_offset, end_offset))):
+            if record := (yield from batch.first_at_or_after(timestamp_ms, range(log.local_start_offset, end_offset))):
                 return record
     return None
 
@@ -187,7 +187,7 @@ def _largest_batch(
     """
     best, place = -1, None
     for segment in list(log.segments):
-        if segment.base_offset >= end_offset or segment.end_offset <= log.log_start_offset:
+        if segment.base_offset >= end_offset or segment.end_offset <= log.local_start_offset:
             continue
         if segment.max_timestamp <= best:
             continue
@@ -205,7 +205,7 @@ def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: s
     """Return the offset from which to search for the batch with the largest timestamp in [log start, end_offset)."""
     yield from read_in_steps(segment.load_indexes)
     hint = segment.times.largest_before(end_offset)
-    start = max(log.log_start_offset, segment.base_offset)
+    start = max(log.local_start_offset, segment.base_offset)
     if hint is None or hint[1] < start or hint[1] in passed:
         return start
     place = yield from _Headers(segment, hint[1]).next()

@@ -58,8 +58,8 @@ class LogMaintenance:
         """Return whether a checkpoint should be written now."""
         log, saved = self._log, self._saved
         settled = all(segment.settled for segment in log.segments[:-1])
-        start = 0 if saved is None else saved.log_start_offset
-        return not settled or start != log.log_start_offset or append_times.unnoted(log.active, saved, now_ms)
+        start = 0 if saved is None else saved.local_start_offset
+        return not settled or start != log.local_start_offset or append_times.unnoted(log.active, saved, now_ms)
 
     def has_noted(self, segment: Segment) -> bool:
         """Return whether the checkpoint on the disk is newer than a segment. At a start, newer segments count as
@@ -81,7 +81,7 @@ class LogMaintenance:
         if not doomed:
             return
         assert doomed == log.segments[: len(doomed)], "only the oldest segments may be deleted"
-        log.advance_log_start(max(log.log_start_offset, doomed[-1].end_offset))
+        log.advance_local_start(max(log.local_start_offset, doomed[-1].end_offset))
         await self._checkpoint(closing=False)
         if log.segments[: len(doomed)] != doomed:
             return
@@ -131,7 +131,7 @@ def expired_segments(log: LogState, now_ms: int, high_watermark: int, config: Lo
         config or log.config,
         now_ms=now_ms,
         high_watermark=high_watermark,
-        log_start_offset=log.log_start_offset,
+        local_start_offset=log.local_start_offset,
     )
     return log.segments[:count]
 
@@ -143,7 +143,7 @@ def roll_is_due(log: LogState, now_ms: int) -> bool:
     active, config = log.active, log.config
     age_ms = now_ms - active.created_ms
     due = age_ms >= config.segment_ms
-    due = due or log.log_start_offset >= log.log_end_offset
+    due = due or log.local_start_offset >= log.log_end_offset
     if config.deletes and config.retention_ms >= 0:
         due = due or now_ms - active.last_append_ms > config.retention_ms
     if len(log.segments) == 1:
@@ -169,7 +169,7 @@ def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> Non
 def _facts(log: LogState) -> LogCheckpoint:
     active = log.active
     return LogCheckpoint(
-        log_start_offset=log.log_start_offset,
+        local_start_offset=log.local_start_offset,
         recovery_point=log.log_end_offset,
         sequence=log.sequence,
         segment=(active.name.sequence, active.name.revision),

@@ -79,7 +79,7 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
         files,
         config,
         [segment],
-        log_start_offset=start_offset,
+        local_start_offset=start_offset,
         synced_offset=start_offset,
         first_dirty_offset=start_offset,
         sequence=0,
@@ -103,7 +103,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     reset = max((name for name in newer if name.resets), key=lambda n: n.sequence, default=None)
     log_start = live[0].base_offset
     if saved is not None and reset is None:
-        log_start = max(log_start, saved.log_start_offset)
+        log_start = max(log_start, saved.local_start_offset)
     while len(live) > 1 and live[1].base_offset <= log_start:
         files.make_void(live.pop(0))
     point = log_start if saved is None else saved.recovery_point
@@ -123,7 +123,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
         files,
         config,
         segments,
-        log_start_offset=log_start,
+        local_start_offset=log_start,
         synced_offset=run.recovery_point,
         first_dirty_offset=min(saved.first_dirty_offset, end) if saved else 0,
         sequence=max(name.sequence for name in names),
@@ -145,7 +145,7 @@ def _check_first_segment(
 
     A log begins with a reset, and retention writes the new start to the checkpoint before it removes a file.
     """
-    starts = [0 if saved is None else saved.log_start_offset, *(name.base_offset for name in names if name.resets)]
+    starts = [0 if saved is None else saved.local_start_offset, *(name.base_offset for name in names if name.resets)]
     if first.base_offset > max(starts):
         missing = f"a segment or {log_checkpoint.FILE_NAME}" if saved is None else "a segment"
         raise LogDamagedError(

@@ -29,7 +29,7 @@ class ShownOffsets(Protocol):
     They are read several times for each append and fetch, and a property would take ten times as long.
     """
 
-    log_start_offset: int
+    local_start_offset: int
     log_end_offset: int
 
 
@@ -48,8 +48,8 @@ class LogState:
         "flush_state",
         "folder",
         "gaps",
+        "local_start_offset",
         "log_end_offset",
-        "log_start_offset",
         "metadata_level",
         "offline",
         "producers",
@@ -63,7 +63,7 @@ class LogState:
         config: LogConfig,
         segments: list[Segment],
         *,
-        log_start_offset: int,
+        local_start_offset: int,
         synced_offset: int,
         first_dirty_offset: int,
         sequence: int,
@@ -84,7 +84,7 @@ class LogState:
         self.metadata_level = config.metadata_level
         self.gaps = config.compacts or segments[-1].name.gaps
         """Whether new segments may have missing offsets. Once set, it stays."""
-        self.log_start_offset = log_start_offset
+        self.local_start_offset = local_start_offset
         """At most the log end. It may be inside a batch, and beyond the synced offset."""
         self.log_end_offset = segments[-1].end_offset
         self.first_dirty_offset = first_dirty_offset
@@ -105,10 +105,10 @@ class LogState:
 
     def _show(self) -> None:
         """Update the published offsets. Every method that moves the log's start or end calls this last."""
-        assert self.log_start_offset <= self.log_end_offset, f"{self.folder} starts after its end"
+        assert self.local_start_offset <= self.log_end_offset, f"{self.folder} starts after its end"
         assert self.flush_state.synced_offset <= self.log_end_offset, f"{self.folder} is synced beyond its end"
         if self._shown is not None:
-            self._shown.log_start_offset = self.log_start_offset
+            self._shown.local_start_offset = self.local_start_offset
             self._shown.log_end_offset = self.log_end_offset
 
     @property
@@ -241,7 +241,7 @@ class LogState:
         self.check_online()
         self._begin_segment(offset, self.clock_ms, resets=True)
         self._drop(0)
-        self.log_start_offset = self.first_dirty_offset = offset
+        self.local_start_offset = self.first_dirty_offset = offset
         self.flush_state.reset(offset)
         self.epochs.clear()
         self._ends_at(offset, producers or ProducerStates())
@@ -263,7 +263,7 @@ class LogState:
         self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
         self._show()
 
-    def advance_log_start(self, offset: int) -> bool:
+    def advance_local_start(self, offset: int) -> bool:
         """Hide the records below `offset` from readers; durable with the next checkpoint. Returns whether the start
         moved.
 
@@ -273,9 +273,9 @@ class LogState:
             raise OffsetOutOfRangeError(
                 f"{self.folder}: the log can't start at {offset}, it ends at {self.log_end_offset}"
             )
-        if offset <= self.log_start_offset:
+        if offset <= self.local_start_offset:
             return False
-        self.log_start_offset = offset
+        self.local_start_offset = offset
         self.epochs.truncate_from_start(offset)
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
         self._show()
@@ -283,7 +283,7 @@ class LogState:
 
     def drop_oldest(self, count: int) -> None:
         """Remove the oldest `count` segments, which must be before the log's start; the caller removes their files."""
-        assert self.segments[count - 1].end_offset <= self.log_start_offset, f"{self.folder} would lose records"
+        assert self.segments[count - 1].end_offset <= self.local_start_offset, f"{self.folder} would lose records"
         del self.segments[:count]
 
     # Compaction.

@@ -23,7 +23,7 @@ class TruncationPlan(NamedTuple):
 def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> None:
     """Remove everything at or after `offset`, as PartitionLog.truncate_to describes."""
     log.check_online()
-    start = log.log_start_offset
+    start = log.local_start_offset
     if offset < start:
         log.truncate_fully_and_start_at(offset, log.producers.before(offset))
         return
@@ -47,7 +47,7 @@ def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> Non
 
 async def plan_truncation(log: LogState, offset: int) -> TruncationPlan | None:
     """Read in steps what `truncate_to` needs, as PartitionLog.before_cut describes."""
-    if not log.log_start_offset <= offset < log.log_end_offset:
+    if not log.local_start_offset <= offset < log.log_end_offset:
         return None
     try:
         return await run_steps_in_turn(_cut_facts(log, offset), log.unchanged())

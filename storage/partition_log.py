@@ -29,7 +29,7 @@ from ottla.storage.segment import Segment
 
 
 class PartitionLog:
-    """Offsets in [log_start_offset, log_end_offset); those below flushed_offset are durable.
+    """Offsets in [local_start_offset, log_end_offset); those below flushed_offset are durable.
 
     Only LogState writes these two offsets. `notes` lists what was repaired when the log was opened (such as a truncated
     torn tail).
@@ -45,7 +45,7 @@ class PartitionLog:
         self.folder = found.state.folder
         self.config = found.state.config
         self.notes = found.notes
-        self.log_start_offset = found.state.log_start_offset
+        self.local_start_offset = found.state.local_start_offset
         self.log_end_offset = found.state.log_end_offset
         found.state.show_in(self)
 
@@ -163,7 +163,7 @@ class PartitionLog:
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Return the offset below which every transaction is decided: from the log start up to the high watermark."""
-        return max(self._state.producers.transactions.last_stable_offset(high_watermark), self.log_start_offset)
+        return max(self._state.producers.transactions.last_stable_offset(high_watermark), self.local_start_offset)
 
     def aborted_transactions(self, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
         """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
@@ -199,7 +199,7 @@ class PartitionLog:
 
     def has_records_since(self, wall_ms: int) -> bool:
         """Return whether there may be records that their leader appended at or after this time."""
-        if self.log_end_offset == self.log_start_offset:
+        if self.log_end_offset == self.local_start_offset:
             return False
         return self._state.segments[-1].last_append_ms >= wall_ms
 
@@ -254,13 +254,13 @@ class PartitionLog:
         """
         self._state.truncate_fully_and_start_at(offset, producers)
 
-    def advance_log_start(self, offset: int) -> bool:
+    def advance_local_start(self, offset: int) -> bool:
         """Hide the records below `offset` from readers; durable with the next `checkpoint`. Returns whether the start
         moved.
 
         Raises OffsetOutOfRangeError if `offset` is beyond the log end.
         """
-        return self._state.advance_log_start(offset)
+        return self._state.advance_local_start(offset)
 
     # Durability.
 
@@ -336,7 +336,7 @@ class PartitionLog:
     async def checkpoint(self) -> None:
         """Sync the log and write a checkpoint for the next start.
 
-        This also makes `log_start_offset` durable. Raises DiskFullError, LogOfflineError.
+        This also makes `local_start_offset` durable. Raises DiskFullError, LogOfflineError.
         """
         await self._maintenance.checkpoint()
 
@@ -364,4 +364,4 @@ class PartitionLog:
             self._state.close_log_files()
 
     def __repr__(self) -> str:
-        return f"PartitionLog({self.folder!r}, [{self.log_start_offset}, {self.log_end_offset}))"
+        return f"PartitionLog({self.folder!r}, [{self.local_start_offset}, {self.log_end_offset}))"

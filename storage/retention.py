@@ -20,7 +20,7 @@ class SegmentFacts(NamedTuple):
 
 
 def expired(
-    segments: Sequence[SegmentFacts], config: LogConfig, *, now_ms: int, high_watermark: int, log_start_offset: int
+    segments: Sequence[SegmentFacts], config: LogConfig, *, now_ms: int, high_watermark: int, local_start_offset: int
 ) -> int:
     """Return how many of the oldest segments may be deleted: never the active one, none that reaches past the high
     watermark.
@@ -31,7 +31,7 @@ def expired(
             break
         deletable += 1
     below_start = 0
-    while below_start < deletable and segments[below_start].end_offset <= log_start_offset:
+    while below_start < deletable and segments[below_start].end_offset <= local_start_offset:
         below_start += 1
     if not config.deletes:
         return below_start

@@ -122,10 +122,10 @@ class StrayLogs:
         async with self._copying:
             known = await self.all()
             log = self._directory.get(topic_id, partition)
-            if log is None or max(offset, log.log_start_offset) >= log.log_end_offset:
+            if log is None or max(offset, log.local_start_offset) >= log.log_end_offset:
                 return None
             identity = self._directory.identities[LogKey(topic_id, partition)]
-            start, end = max(offset, log.log_start_offset), log.log_end_offset
+            start, end = max(offset, log.local_start_offset), log.log_end_offset
             epoch = log.epoch_at(end - 1)
             for stray in known:
                 same_end = (stray.identity, stray.end_offset, stray.latest_epoch) == (identity, end, epoch)
@@ -173,7 +173,7 @@ class StrayLogs:
             await self._find(folder)
             log = await self._opened(folder)
             try:
-                start = max(offset, log.log_start_offset)
+                start = max(offset, log.local_start_offset)
                 if start >= log.log_end_offset:
                     return b""
                 return bytes(
@@ -205,4 +205,4 @@ async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIter
 
 
 def _described(folder: str, identity: LogIdentity, log: PartitionLog) -> StrayLog:
-    return StrayLog(folder, identity, log.log_start_offset, log.log_end_offset, log.latest_epoch, log.size_bytes)
+    return StrayLog(folder, identity, log.local_start_offset, log.log_end_offset, log.latest_epoch, log.size_bytes)

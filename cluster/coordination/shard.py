@@ -104,7 +104,7 @@ class CoordinatorShard(Generic[MachineT]):
 
     def _read(self, end: int) -> Iterator[int | NotCachedError]:
         """Read everything before `end`, yielding the number of records after each step."""
-        offset, taken, now = self.partition.log.log_start_offset, 0, self._now()
+        offset, taken, now = self.partition.log.local_start_offset, 0, self._now()
         while offset < end:
             found = yield from read_in_steps(partial(self.partition.read, offset, LOAD_BYTES, end_offset=end))
             for producer_id, record in stored_records(found.batches):
@@ -155,7 +155,7 @@ class CoordinatorShard(Generic[MachineT]):
         for future in tickets.values():
             fail(future, self._not_coordinator())
         # Wake up the tasks that wait for the load.
-        self.partition.on_commit.run()
+        self.partition.wake_readers()
 
     @property
     def is_loaded(self) -> bool:

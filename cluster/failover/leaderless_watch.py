@@ -158,5 +158,5 @@ def _log_end(opened: PartitionLog | None) -> LogEnd | None:
         return None
     end = opened.log_end_offset
     # An epoch in which this node led without keeping a record says nothing about its log.
-    is_emptied = 0 < end == opened.log_start_offset
+    is_emptied = 0 < end == opened.local_start_offset
     return LogEnd(opened.latest_epoch if is_emptied else opened.epoch_at(end - 1), end)

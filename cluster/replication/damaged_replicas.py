@@ -49,7 +49,7 @@ class DamagedReplicas:
             led = {
                 each: each.role
                 for each, offset in self._found.items()
-                if isinstance(each.role, LeaderState) and offset >= each.log.log_start_offset
+                if isinstance(each.role, LeaderState) and offset >= each.log.local_start_offset
             }
             self._found = {each: self._found[each] for each in led}
             if not led:

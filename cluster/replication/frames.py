@@ -41,7 +41,7 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     granted: int = -1
     # The follower's disk is full: send no records, only the log start offset, so that it can delete old ones, too.
     waits_for_room: bool = False
-    log_start_offset: int = 0
+    local_start_offset: int = 0
 
 
 class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -82,12 +82,12 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
     diverged_at: (epoch, end offset) of the largest common epoch; the follower truncates and resubscribes.
     batches: whole record batches that follow the ones sent before.
     times: when the leader appended them; None if there are no batches.
-    producers: producer state of records before log_start_offset, for a follower that starts there; may be empty.
+    producers: producer state of records before local_start_offset, for a follower that starts there; may be empty.
     """
 
     subscription: int
     high_watermark: int
-    log_start_offset: int
+    local_start_offset: int = msgspec.field(name="log_start_offset")
     batches: bytes | memoryview = b""
     error: int = 0
     diverged_at: tuple[int, int] | None = None
@@ -112,7 +112,7 @@ class PartitionDataIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     subscription: int
     high_watermark: int
-    log_start_offset: int
+    local_start_offset: int = msgspec.field(name="log_start_offset")
     batches: memoryview = memoryview(b"")
     error: int = 0
     diverged_at: tuple[int, int] | None = None

@@ -132,22 +132,18 @@ class Housekeeping:
             await partition.log.checkpoint()
 
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
-        end_offset = partition.log.log_start_offset if partition.uses_object_store else partition.high_watermark
-        deleted = await partition.log.delete_expired(now_ms, end_offset)
-        if deleted:
-            # Followers learn the new log start offset even when nothing is written.
-            partition.high_watermark_moved()
+        if deleted := await partition.delete_expired(now_ms):
             log.info(
                 "old records deleted",
                 partition=partition.name,
                 segments=deleted,
-                log_start_offset=partition.log.log_start_offset,
+                log_start_offset=partition.log.local_start_offset,
             )
 
     async def _compact(self, partition: Partition, now_ms: int) -> None:
         end_offset = partition.high_watermark
         if partition.uses_object_store:
-            if partition.is_replacing_backup or partition.remote.is_downloading:
+            if partition.is_compaction_paused or partition.remote.is_downloading:
                 return
             # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
             end_offset = min(end_offset, partition.uploaded_offset)

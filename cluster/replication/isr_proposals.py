@@ -201,8 +201,7 @@ class IsrProposals:
             members = state.withdrawal()
             self._requeue([(partition, proposal._replace(members=members))])
             return
-        if state.proposal_refused(proposal.partition_epoch):
-            partition.high_watermark_moved()
+        partition.proposal_refused(proposal.partition_epoch)
         self._back_off(partition)
 
     def _back_off(self, partition: Partition) -> None:

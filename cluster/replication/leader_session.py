@@ -57,13 +57,13 @@ class _Subscription(msgspec.Struct, eq=False):
     waits_for_room: bool
     from_disk: LogRead | OttlaError | None = None
     sent_high_watermark: int = -1
-    sent_log_start_offset: int = -1
+    sent_local_start_offset: int = -1
     wake_data: Callable[[], None] = lambda: None
     wake_watermark: Callable[[], None] = lambda: None
 
-    def knows(self, high_watermark: int, log_start_offset: int) -> bool:
+    def knows(self, high_watermark: int, local_start_offset: int) -> bool:
         """Return whether both values were already sent."""
-        return (self.sent_high_watermark, self.sent_log_start_offset) == (high_watermark, log_start_offset)
+        return (self.sent_high_watermark, self.sent_local_start_offset) == (high_watermark, local_start_offset)
 
     def detach(self) -> None:
         """Remove the callbacks from the partition."""
@@ -169,7 +169,7 @@ class LeaderSession:
             return
         log_ = partition.log
         beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
-        if request.offset < log_.log_start_offset or beyond:
+        if request.offset < log_.local_start_offset or beyond:
             self._answer(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
         self._open_subscription(request, partition, identity)
@@ -186,7 +186,7 @@ class LeaderSession:
         self._subscriptions[number] = subscription
         self._by_partition[identity] = number
         partition.leader().follower_has_room(self._follower, room=not request.waits_for_room)
-        partition.leader().follower_starts_at(self._follower, request.log_start_offset)
+        partition.leader().follower_starts_at(self._follower, request.local_start_offset)
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
 
@@ -204,15 +204,7 @@ class LeaderSession:
         state = partition.role
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
             return
-        moved = state.follower_acked(
-            self._follower,
-            flushed_offset,
-            log_end_offset=partition.log.log_end_offset,
-            broker_epoch=self._broker_epoch,
-            now_ms=self._now_ms(),
-        )
-        if moved:
-            partition.high_watermark_moved()
+        partition.follower_acked(self._follower, flushed_offset, broker_epoch=self._broker_epoch, now_ms=self._now_ms())
         self._replicas.consider_join(partition)
 
     async def _send(self) -> None:
@@ -295,11 +287,11 @@ class LeaderSession:
             times = partition.log.append_times(read.next_offset - 1)
             if subscription.next_offset < end:
                 self._ready[number] = None
-        elif subscription.knows(state.high_watermark, partition.log.log_start_offset):
+        elif subscription.knows(state.high_watermark, partition.log.local_start_offset):
             return None
         subscription.sent_high_watermark = state.high_watermark
-        subscription.sent_log_start_offset = partition.log.log_start_offset
-        return PartitionData(number, state.high_watermark, partition.log.log_start_offset, batches, times=times)
+        subscription.sent_local_start_offset = partition.log.local_start_offset
+        return PartitionData(number, state.high_watermark, partition.log.local_start_offset, batches, times=times)
 
     def _next_batches(self, subscription: _Subscription, room: int) -> LogRead | None:
         """Return None while the subscription waits for the quota or the disk. Raises the errors of `_read`."""
@@ -378,7 +370,7 @@ class LeaderSession:
         error: ErrorCode = ErrorCode.NONE,
         diverged_at: tuple[int, int] | None = None,
     ) -> None:
-        start, producers = partition.log.log_start_offset, b""
+        start, producers = partition.log.local_start_offset, b""
         if error == ErrorCode.OFFSET_OUT_OF_RANGE:
             producers = partition.log.producers_before(start).encode(partition.log.config.metadata_level)
         self._refusals.append(
@@ -423,6 +415,6 @@ def _divergence(partition: Partition, request: Subscribe) -> tuple[int, int] | N
     end = partition.log.end_offset_for_epoch(request.last_epoch)
     if end.epoch == request.last_epoch and request.offset <= end.end_offset:
         return None
-    if request.offset <= partition.log.log_start_offset and end.epoch < request.last_epoch:
+    if request.offset <= partition.log.local_start_offset and end.epoch < request.last_epoch:
         return None
     return end.epoch, end.end_offset

@@ -31,9 +31,9 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
     for max_bytes in READ_BYTES[:reads_max]:
         await asyncio.sleep(0)
         offset = max(offset, partition.start_offset)
-        if offset < partition.log.log_start_offset:
+        if offset < partition.log.local_start_offset:
             # Metrics must cause no downloads. The group is at least as far behind as the first local record.
-            local = await find_next_record(partition, partition.log.log_start_offset, reads_max)
+            local = await find_next_record(partition, partition.log.local_start_offset, reads_max)
             has_records = any(offset < chain.root.records_end for chain in partition.remote.chains)
             return NextRecord(offset, local.timestamp_ms) if has_records else local
         if offset >= partition.high_watermark:

@@ -4,20 +4,20 @@ Check and append are one step: there is no `await` between reading the state and
 """
 
 import asyncio
-from collections import deque
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 from uuid import UUID
 
-import msgspec
-
 from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
+from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
+from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, stays_local
-from ottla.kraft.waiting import fail
 from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
@@ -34,15 +34,6 @@ class TopicIdPartition(NamedTuple):
 
     topic_id: UUID
     partition: int
-
-
-class FollowerState(msgspec.Struct):
-    """A follower's view of one leader epoch. leader_id is -1 while there is no leader."""
-
-    leader_id: int
-    leader_epoch: int
-    high_watermark: int
-    """It decreases only with the log end. Unlike a leader's, it may advance beyond the durable end."""
 
 
 class Appended(NamedTuple):
@@ -65,23 +56,28 @@ class LogRead(NamedTuple):
     next_offset: int
 
 
-class Waiter(NamedTuple):
-    """A produce request that waits for the high watermark to reach `end_offset`."""
-
-    end_offset: int
-    done: "asyncio.Future[None]"
-
-
 class Partition:
-    """A replica. `on_append` callbacks run when the leader's log grows, `on_commit` when the high watermark moves."""
+    """A replica. Only its methods move its high watermark and the start of its log.
+
+    `on_append` callbacks run when the leader's log grows. `on_commit` callbacks run when a reader should look again:
+    the high watermark, the start or the role has changed.
+    """
 
     def __init__(
-        self, identity: TopicIdPartition, topic: str, log: PartitionLog, node_id: int, guard: DiskGuard | None = None
+        self,
+        identity: TopicIdPartition,
+        topic: str,
+        log: PartitionLog,
+        node_id: int,
+        guard: DiskGuard | None = None,
+        high_watermark: int = 0,
     ) -> None:
+        """high_watermark: as stored before the last stop."""
         self.identity = identity
         self.topic = topic
         self.log = log
-        self.role: LeaderState | FollowerState = FollowerState(-1, -1, log.log_start_offset)
+        high_watermark = max(log.local_start_offset, min(high_watermark, log.log_end_offset))
+        self.role: LeaderState | FollowerState = FollowerState(-1, -1, high_watermark)
         self.on_append: Callbacks[()] = Callbacks()
         self.current_append: AppendInfo | None = None
         """Set only while `on_append` runs, so that idle partitions hold no batches."""
@@ -93,14 +89,12 @@ class Partition:
         """The leader may lack acknowledged records of earlier leader epochs."""
         self.unconfirmed_end = 0
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
-        self.is_replacing_backup = False
-        """Compaction waits meanwhile: the new copy could get a record but miss its tombstone."""
         self.remote = NO_REMOTE_LOG
         """As in the newest metadata."""
         self._node_id = node_id
+        self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
-        self._waiters: deque[Waiter] = deque()
-        """Ordered by end offset, and all of the current leader epoch."""
+        self._waiters = CommitWaiters()
 
     @property
     def name(self) -> str:
@@ -109,19 +103,19 @@ class Partition:
 
     @property
     def start_offset(self) -> int:
-        """The first offset for clients. Records below `log.log_start_offset` are only in an object store."""
+        """The first offset for clients. Records below `log.local_start_offset` are only in an object store."""
         remote = self.remote
-        return remote.start_offset if remote.chains else max(remote.start_offset, self.log.log_start_offset)
+        return remote.start_offset if remote.chains else max(remote.start_offset, self.log.local_start_offset)
 
     @property
     def local_start_offset(self) -> int:
         """The first offset that clients read from the disk. The log may still have deleted records before it."""
-        return max(self.remote.start_offset, self.log.log_start_offset)
+        return max(self.remote.start_offset, self.log.local_start_offset)
 
     @property
     def has_remote_part(self) -> bool:
         """Whether some records are only in an object store."""
-        return self.start_offset < self.log.log_start_offset
+        return self.start_offset < self.log.local_start_offset
 
     @property
     def uploaded_offset(self) -> int:
@@ -161,7 +155,7 @@ class Partition:
     @property
     def has_waiters(self) -> bool:
         """Return whether an append waits for the high watermark."""
-        return any(not each.done.done() for each in self._waiters)
+        return bool(self._waiters)
 
     def leader(self) -> LeaderState:
         """Return the leader's state. Raises NotLeaderOrFollowerError with the leader known here."""
@@ -204,7 +198,94 @@ class Partition:
         self._fail_waiters(state.leader_epoch, self._node_id)
         self.log.assign_leader_epoch(state.leader_epoch)
         self.role = state
-        self.high_watermark_moved()
+        state.advance_high_watermark()
+        self._high_watermark_moved()
+
+    def metadata_changed(self, registration: PartitionRegistration, min_insync_replicas: int, now_ms: int) -> None:
+        """Apply a new ISR or assignment of the current leader epoch, with the minimum of the same metadata."""
+        state = self.leader_in(registration.leader_epoch)
+        state.min_insync_replicas = min_insync_replicas
+        if state.metadata_changed(
+            partition_epoch=registration.partition_epoch,
+            replicas=registration.replicas,
+            isr=registration.isr,
+            now_ms=now_ms,
+        ):
+            self._high_watermark_moved()
+
+    def set_min_insync_replicas(self, min_insync_replicas: int) -> None:
+        """Apply a new `min.insync.replicas`. The role must come from the same metadata, or from newer."""
+        if isinstance(self.role, LeaderState):
+            self.role.min_insync_replicas = min_insync_replicas
+            if self.role.advance_high_watermark():
+                self._high_watermark_moved()
+
+    def follower_acked(self, replica: int, end_offset: int, *, broker_epoch: int, now_ms: int) -> None:
+        """Record as the leader that a follower holds everything below `end_offset` durably."""
+        if self.leader().follower_acked(
+            replica, end_offset, log_end_offset=self.log.log_end_offset, broker_epoch=broker_epoch, now_ms=now_ms
+        ):
+            self._high_watermark_moved()
+
+    def proposal_refused(self, partition_epoch: int) -> None:
+        """Return to the committed ISR, because the controller has refused the only sending of a proposal."""
+        if self.leader().proposal_refused(partition_epoch):
+            self._high_watermark_moved()
+
+    def hold_commits(self) -> None:
+        """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
+        self.leader().is_held = True
+
+    def release_commits(self) -> None:
+        """Let the high watermark advance again."""
+        if isinstance(self.role, LeaderState) and self.role.is_held:
+            self.role.is_held = False
+            if self.role.advance_high_watermark():
+                self._high_watermark_moved()
+
+    @contextmanager
+    def pause_compaction(self) -> Iterator[None]:
+        """Begin no compaction while the log is copied: the copy could get a record but miss its tombstone."""
+        self._compaction_pauses += 1
+        try:
+            yield
+        finally:
+            self._compaction_pauses -= 1
+
+    @property
+    def is_compaction_paused(self) -> bool:
+        """Whether `pause_compaction` is in effect."""
+        return self._compaction_pauses > 0
+
+    def advance_local_start(self, offset: int) -> None:
+        """Delete the committed records before `offset` from the log; durable with its next checkpoint."""
+        assert offset <= self.high_watermark, f"{self.name} would delete uncommitted records before {offset}"
+        if self.log.advance_local_start(offset):
+            self.on_commit.run()
+
+    async def delete_expired(self, now_ms: int) -> int:
+        """Delete the expired segments and return how many. now_ms: wall clock. Raises LogOfflineError."""
+        end_offset = self.log.local_start_offset if self.uses_object_store else self.high_watermark
+        deleted = await self.log.delete_expired(now_ms, end_offset)
+        if deleted:
+            # Followers learn the new start even when nothing is written.
+            self.on_commit.run()
+        return deleted
+
+    def discard_log(self, end_offset: int) -> None:
+        """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
+        assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
+        self.log.truncate_fully_and_start_at(end_offset)
+        self.role.high_watermark = end_offset
+
+    def count_as_committed(self, offset: int) -> None:
+        """Raise the high watermark to an offset that was uploaded or deleted, before a leader epoch."""
+        assert offset <= min(self.uploaded_offset, self.log.log_end_offset), (self.log, self.remote, offset)
+        self.role.high_watermark = max(self.high_watermark, offset)
+
+    def wake_readers(self) -> None:
+        """Make those who wait for this partition look again, for example after a download."""
+        self.on_commit.run()
 
     def become_follower(self, leader_id: int, leader_epoch: int) -> None:
         """Follow a leader (-1: none yet), keeping the high watermark."""
@@ -284,14 +365,7 @@ class Partition:
         state = self.leader_in(appended.leader_epoch)
         if state.high_watermark >= appended.end_offset:
             return None
-        done = asyncio.get_running_loop().create_future()
-        waiter = Waiter(appended.end_offset, done)
-        if self._waiters and self._waiters[-1].end_offset > appended.end_offset:
-            # A duplicate of an earlier batch waits for an earlier offset.
-            self._waiters = deque(sorted((*self._waiters, waiter), key=lambda each: each.end_offset))
-        else:
-            self._waiters.append(waiter)
-        return done
+        return self._waiters.add_waiter(appended.end_offset)
 
     def read_to_high_watermark(
         self,
@@ -341,16 +415,18 @@ class Partition:
     def flushed(self) -> None:
         """Update the high watermark after the log's durable end has moved."""
         if isinstance(self.role, LeaderState) and self.role.flushed(self.log.flushed_offset):
-            self.high_watermark_moved()
+            self._high_watermark_moved()
 
-    def follower_saw(self, high_watermark: int) -> None:
-        """Take the leader's high watermark, within the bounds of this log. It never decreases."""
+    def follower_saw(self, high_watermark: int, local_start_offset: int = 0) -> None:
+        """Take the leader's high watermark and start, within the bounds of this log. Neither decreases."""
         role = self.role
         assert isinstance(role, FollowerState), "a leader has its own high watermark"
-        reached = min(max(high_watermark, self.log.log_start_offset), self.log.log_end_offset)
+        if local_start_offset > self.log.local_start_offset:
+            self.log.advance_local_start(min(local_start_offset, self.log.log_end_offset))
+        reached = min(max(high_watermark, self.log.local_start_offset), self.log.log_end_offset)
         if reached > role.high_watermark:
             role.high_watermark = reached
-            self.high_watermark_moved()
+            self._high_watermark_moved()
 
     def truncate(self, offset: int, known: TruncationPlan | None = None) -> None:
         """Truncate a follower's log. The high watermark decreases only after an unclean election."""
@@ -359,7 +435,7 @@ class Partition:
         self.log.truncate_to(offset, known)
         self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
         role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
-        assert self.log.log_start_offset <= role.high_watermark, (self.log, role)
+        assert self.log.local_start_offset <= role.high_watermark, (self.log, role)
 
     def restart_at(self, offset: int, producers: ProducerStates | None = None) -> None:
         """Discard a follower's whole log because the leader's log starts beyond its end.
@@ -379,15 +455,11 @@ class Partition:
         self.become_follower(-1, self.role.leader_epoch)
         self.on_offline.run()
 
-    def high_watermark_moved(self) -> None:
+    def _high_watermark_moved(self) -> None:
         """Complete the requests that waited for offsets now below the high watermark."""
         reached = self.role.high_watermark
-        assert self.log.log_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
-        waiters = self._waiters
-        while waiters and waiters[0].end_offset <= reached:
-            done = waiters.popleft().done
-            if not done.done():
-                done.set_result(None)
+        assert self.log.local_start_offset <= reached <= self.log.log_end_offset, (self.log, self.role)
+        self._waiters.complete_up_to(reached)
         self.on_commit.run()
 
     def lease_ended(self) -> None:
@@ -404,14 +476,11 @@ class Partition:
         self.on_append.run()
 
     def _fail_waiters(self, leader_epoch: int, leader_id: int) -> None:
-        for waiter in self._waiters:
-            fail(
-                waiter.done,
-                NotLeaderOrFollowerError(
-                    f"node {self._node_id} lost the leadership of {self.name} before the records were "
-                    f"acknowledged: they may or may not survive",
-                    leader_id,
-                    leader_epoch,
-                ),
+        self._waiters.fail_all(
+            lambda: NotLeaderOrFollowerError(
+                f"node {self._node_id} lost the leadership of {self.name} before the records were "
+                f"acknowledged: they may or may not survive",
+                leader_id,
+                leader_epoch,
             )
-        self._waiters.clear()
+        )

@@ -69,7 +69,7 @@ class FollowerProgress(msgspec.Struct):
     time, even if the log has grown since (under constant load it always has).
     broker_epoch: the follower's incarnation, so that a restarted follower cannot join on its past progress (KIP-903).
     no_room: the follower has reported a full disk and has not resubscribed since.
-    log_start_offset: when it subscribed. It is above the leader's if the leader has missed a deletion.
+    local_start_offset: when it subscribed. It is above the leader's if the leader has missed a deletion.
     """
 
     end_offset: int = -1
@@ -78,7 +78,7 @@ class FollowerProgress(msgspec.Struct):
     mark_offset: int = -1
     mark_ms: int = 0
     no_room: bool = False
-    log_start_offset: int = 0
+    local_start_offset: int = 0
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
         """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
@@ -89,6 +89,15 @@ class FollowerProgress(msgspec.Struct):
                 return
             self.caught_up_ms = max(self.caught_up_ms, self.mark_ms)
         self.mark_offset, self.mark_ms = log_end_offset, now_ms
+
+
+class FollowerState(msgspec.Struct):
+    """A follower's view of one leader epoch. leader_id is -1 while there is no leader."""
+
+    leader_id: int
+    leader_epoch: int
+    high_watermark: int
+    """It decreases only with the log end. Unlike a leader's, it may advance beyond the durable end."""
 
 
 class LeaderState(msgspec.Struct):
@@ -262,10 +271,10 @@ class LeaderState(msgspec.Struct):
         if progress is not None:
             progress.no_room = not room
 
-    def follower_starts_at(self, replica: int, log_start_offset: int) -> None:
+    def follower_starts_at(self, replica: int, local_start_offset: int) -> None:
         """Record the first offset that a follower can serve to consumers."""
         if replica in self.followers:
-            self.followers[replica].log_start_offset = log_start_offset
+            self.followers[replica].local_start_offset = local_start_offset
 
     def without_room(self, leaving: frozenset[int]) -> frozenset[int]:
         """Return ISR members with full disks, as many as can be removed in addition to `leaving`.

@@ -13,18 +13,20 @@ class ReplicaBehindError(OttlaError):
     retriable = True
 
 
-def nearest_replica(state: LeaderState, offset: int, log_start_offset: int, near: Callable[[int], bool]) -> int | None:
+def nearest_replica(
+    state: LeaderState, offset: int, local_start_offset: int, near: Callable[[int], bool]
+) -> int | None:
     """Return the follower to which a leader sends a consumer that wants `offset`, or None to stay with the leader.
 
     Like Kafka's RackAwareReplicaSelector: a leader in the consumer's rack serves the consumer itself; otherwise the
     most advanced follower in that rack does. Only ISR members that hold the offset count, because a lagging follower
     would delay its readers.
     """
-    if offset < log_start_offset or near(state.node_id):
+    if offset < local_start_offset or near(state.node_id):
         return None
     found = [
         (progress.end_offset, progress.caught_up_ms, replica)
         for replica, progress in state.followers.items()
-        if replica in state.isr and progress.log_start_offset <= offset <= progress.end_offset and near(replica)
+        if replica in state.isr and progress.local_start_offset <= offset <= progress.end_offset and near(replica)
     ]
     return max(found)[2] if found else None

@@ -263,7 +263,7 @@ class ReplicaFetcher:
             flushed_offset=log_.flushed_offset,
             granted=self._grants.add_subscription(identity),
             waits_for_room=following.waits_for_room,
-            log_start_offset=log_.log_start_offset,
+            local_start_offset=log_.local_start_offset,
         )
 
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
@@ -298,7 +298,7 @@ class ReplicaFetcher:
         with self._reporting_errors(following):
             if data.error == ErrorCode.OFFSET_OUT_OF_RANGE:
                 known = ProducerStates.decode(data.producers) if data.producers else None
-                partition.restart_at(data.log_start_offset, known)
+                partition.restart_at(data.local_start_offset, known)
                 self._subscribe_soon(partition.identity)
             elif data.error:
                 takeover_s = RESUBSCRIBE_PER_PARTITION_S * len(self._following)
@@ -307,7 +307,7 @@ class ReplicaFetcher:
                 self._append(partition, data)
                 if len(data.batches):
                     following.pause_s = RESUBSCRIBE_S
-                if data.log_start_offset > partition.log.log_end_offset:
+                if data.local_start_offset > partition.log.log_end_offset:
                     # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
 
@@ -375,9 +375,7 @@ class ReplicaFetcher:
             self._request_flush(partition)
             if catches_up:
                 self._grants.used(partition.identity, len(data.batches))
-        if data.log_start_offset > partition.log.log_start_offset:
-            partition.log.advance_log_start(min(data.log_start_offset, partition.log.log_end_offset))
-        partition.follower_saw(data.high_watermark)
+        partition.follower_saw(data.high_watermark, data.local_start_offset)
 
     def _truncate(self, partition: Partition, target: int, known: TruncationPlan | None) -> None:
         if target < partition.log.log_end_offset:
@@ -433,4 +431,4 @@ def _common_end(partition: Partition, epoch: int, end_offset: int) -> int:
     """Return the offset up to which the logs agree: the end of the largest epoch both know (KIP-279)."""
     ours = partition.log.end_offset_for_epoch(epoch)
     target = min(ours.end_offset, end_offset) if ours.epoch == epoch else ours.end_offset
-    return max(min(target, partition.log.log_end_offset), partition.log.log_start_offset)
+    return max(min(target, partition.log.log_end_offset), partition.log.local_start_offset)

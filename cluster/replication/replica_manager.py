@@ -20,8 +20,8 @@ from ottla.cluster.replication.damaged_replicas import DamagedReplicas
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
-from ottla.cluster.replication.partition import FollowerState, Partition, TopicIdPartition
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from ottla.cluster.replication.truncation_guard import TruncationGuard
@@ -203,8 +203,6 @@ class ReplicaManager:
             now_ms=self._clock.now_ms(),
         )
         partition.become_leader(state)
-        if state.advance_high_watermark():
-            partition.high_watermark_moved()
         self.request_flush(partition)
 
     def follow(self, identity: TopicIdPartition, registration: PartitionRegistration) -> None:
@@ -226,16 +224,8 @@ class ReplicaManager:
         partition = self.partitions.get(identity)
         if partition is None or not isinstance(partition.role, LeaderState):
             return
-        partition.role.min_insync_replicas = min_insync_replicas
         self._isr_changes.note(partition.role.isr, registration.isr)
-        moved = partition.role.metadata_changed(
-            partition_epoch=registration.partition_epoch,
-            replicas=registration.replicas,
-            isr=registration.isr,
-            now_ms=self._clock.now_ms(),
-        )
-        if moved:
-            partition.high_watermark_moved()
+        partition.metadata_changed(registration, min_insync_replicas, self._clock.now_ms())
         self.consider_leave(partition)
         self.consider_join(partition)
 
@@ -245,10 +235,7 @@ class ReplicaManager:
         if partition is None:
             return
         partition.log.reconfigure(config)
-        if isinstance(partition.role, LeaderState):
-            partition.role.min_insync_replicas = min_insync_replicas
-            if partition.role.advance_high_watermark():
-                partition.high_watermark_moved()
+        partition.set_min_insync_replicas(min_insync_replicas)
 
     def retire(self, identity: TopicIdPartition) -> None:
         """End a replica's role at once: it is reassigned or its topic was deleted. `delete` removes its data."""
@@ -400,10 +387,8 @@ class ReplicaManager:
             partition.went_offline(error)
 
     def _add(self, identity: TopicIdPartition, topic: str, opened: PartitionLog) -> None:
-        partition = Partition(identity, topic, opened, self.node_id, self._guard)
-        start = opened.log_start_offset
-        known = self._high_watermarks.get((str(identity.topic_id), identity.partition), start)
-        partition.role.high_watermark = max(start, min(known, opened.log_end_offset))
+        high_watermark = self._high_watermarks.get((str(identity.topic_id), identity.partition), 0)
+        partition = Partition(identity, topic, opened, self.node_id, self._guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, identity))
         partition.on_damage.add(self._damaged.add_damage)

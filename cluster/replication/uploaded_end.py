@@ -21,11 +21,9 @@ def skip_uploaded_offsets(partition: Partition, registration: PartitionRegistrat
                 batch_without_records(end - 1, registration.leader_epoch), AppendTimes(now_ms, now_ms)
             )
     elif log.log_end_offset < end or _has_diverged(partition, registration.unclean_epoch):
-        log.truncate_fully_and_start_at(end)
-        partition.role.high_watermark = end
+        partition.discard_log(end)
     # Only committed records are uploaded or deleted, but a log that stays local may differ from the uploaded one.
-    committed = remote.start_offset if partition.stays_local else end
-    partition.role.high_watermark = max(partition.high_watermark, committed)
+    partition.count_as_committed(remote.start_offset if partition.stays_local else end)
 
 
 def _has_diverged(partition: Partition, unclean_epoch: int) -> bool:

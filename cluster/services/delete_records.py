@@ -55,10 +55,9 @@ class DeleteRecordsService:
                 if self._remote is not None and partition.uses_object_store:
                     await self._remote().delete_before(partition, wanted)
                 else:
-                    partition.log.advance_log_start(wanted)
+                    partition.advance_local_start(wanted)
                     await partition.log.checkpoint()
                 self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
-                partition.high_watermark_moved()
         except OttlaError as error:
             return RecordDeletion(error)
         return RecordDeletion(None, partition.start_offset)

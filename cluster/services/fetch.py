@@ -139,7 +139,7 @@ class FetchService:
                 if elsewhere is not None:
                     return elsewhere
             offset, max_bytes = request.offset, min(max_bytes, request.max_bytes)
-            if self._remote is not None and partition.log.log_start_offset > offset >= partition.start_offset:
+            if self._remote is not None and partition.log.local_start_offset > offset >= partition.start_offset:
                 read, aborted = self._remote().read(partition, offset, max_bytes, min_one_batch=min_one_batch)
             else:
                 read = partition.read_to_high_watermark(
@@ -391,7 +391,7 @@ def _preferred_replica(partition: Partition, request: FetchPosition, near: Calla
     state = partition.role
     if not isinstance(state, LeaderState):
         return None
-    node = nearest_replica(state, request.offset, partition.log.log_start_offset, near)
+    node = nearest_replica(state, request.offset, partition.log.local_start_offset, near)
     return None if node is None else _without_records(partition, request)._replace(read_from=node)
 
 

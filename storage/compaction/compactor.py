@@ -101,7 +101,7 @@ def _candidates(log: LogState, end_offset: int, now_ms: int) -> list[Segment]:
         high_watermark=min(end_offset, log.flush_state.synced_offset),
         now_ms=now_ms,
     )
-    found = [s for s in closed[:count] if s.end_offset > log.log_start_offset]
+    found = [s for s in closed[:count] if s.end_offset > log.local_start_offset]
     return found if all(segment.named for segment in found) else []
 
 

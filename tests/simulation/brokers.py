@@ -176,7 +176,7 @@ def _whole_log(cluster: SimCluster, partition: int) -> dict[int, str]:
         replica = _replica(broker, partition)
         assert replica is not None
         log, values = replica.log, dict[int, str]()
-        offset = log.log_start_offset
+        offset = log.local_start_offset
         while offset < log.log_end_offset:
             data = log.read(offset, 1 << 20, end_offset=log.log_end_offset)
             values |= {record.offset: (record.value or b"").decode() for record in decode_batches(data)}

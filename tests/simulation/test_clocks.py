@@ -85,7 +85,7 @@ def agrees(broker: Broker) -> bool:
 def starts(cluster: SimCluster) -> set[int]:
     """Return the log start offsets of the topic's replicas."""
     return {
-        partition.log.log_start_offset
+        partition.log.local_start_offset
         for broker in cluster.brokers()
         for partition in broker.replicas.partitions.values()
     }

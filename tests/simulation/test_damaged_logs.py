@@ -102,7 +102,7 @@ def test_a_leader_stays_when_its_damaged_records_were_deleted() -> None:
         damage(cluster.node(broker.node_id), position=0)
         with pytest.raises(LogDamagedError):
             partition.read(0, 1000, end_offset=partition.high_watermark)
-        state_of(partition.log).advance_log_start(partition.high_watermark)
+        state_of(partition.log).advance_local_start(partition.high_watermark)
         epoch = partition.leader_epoch
         await asyncio.sleep(2 * AGAIN_S)
         assert (leader_id(cluster), partition.leader_epoch) == (broker.node_id, epoch)

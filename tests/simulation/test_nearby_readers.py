@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ottla.chaos.scenario import ChaosScenario, Workload
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.producer import Producer
-from ottla.cluster.replication.partition import FollowerState
+from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
@@ -57,7 +57,7 @@ def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset() -> N
         leader, follower = (cluster.brokers()[node - 1] for node in (leader_id, follower_id))
         (replica,) = follower.replicas.partitions.values()
         await until(lambda: replica.high_watermark == 1, 5, "the follower's high watermark")
-        replica.log.advance_log_start(1)
+        replica.log.advance_local_start(1)
         await target.perform("stop", follower_id)
         await target.perform("start", follower_id)
 

@@ -32,7 +32,7 @@ def in_sync(cluster: SimCluster) -> bool:
 def starts(cluster: SimCluster) -> list[int]:
     """Return the log start offsets of the topic's replicas."""
     return [
-        partition.log.log_start_offset
+        partition.log.local_start_offset
         for broker in cluster.brokers()
         for partition in broker.replicas.partitions.values()
     ]

@@ -63,7 +63,7 @@ async def flush(log: PartitionLog) -> None:
 def batches_of(log: PartitionLog, *, max_bytes: int = 1 << 20) -> list[tuple[int, int, bytes]]:
     """Return (base offset, leader epoch, bytes) of every batch in the log."""
     found: list[tuple[int, int, bytes]] = []
-    offset = log.log_start_offset
+    offset = log.local_start_offset
     while offset < log.log_end_offset:
         data = log.read(offset, max_bytes, end_offset=log.log_end_offset)
         if not data:
@@ -82,7 +82,7 @@ def values_of(log: PartitionLog) -> list[bytes | None]:
         record.value
         for _, _, data in batches_of(log)
         for record in decode_batch(data)
-        if record.offset >= log.log_start_offset
+        if record.offset >= log.local_start_offset
     ]
 
 

@@ -294,7 +294,7 @@ async def cut_the_last(log: PartitionLog) -> None:
 
 async def delete_records(log: PartitionLog) -> None:
     """Delete records like a DeleteRecords request, followed by retention."""
-    log.advance_log_start(9)
+    log.advance_local_start(9)
     await log.checkpoint()
     await log.delete_expired(NOW_MS, 15)
 
@@ -361,7 +361,7 @@ def test_changes_during_a_compaction_have_the_same_result_as_without_it(meanwhil
 
 def picture_from(log: PartitionLog) -> dict[bytes, bytes]:
     """Return the latest value of each key, as a consumer from the log start offset sees it."""
-    start = log.log_start_offset
+    start = log.local_start_offset
     records = [record for record in records_of(log) if record.offset >= start]
     return {r.key: r.value for r in records if r.key is not None and r.value is not None}
 

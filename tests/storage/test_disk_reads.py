@@ -56,7 +56,7 @@ def test_only_threads_wait_for_the_disk(lost_files: tuple[str], monkeypatch: pyt
                 await disk.remove(path)
         assert await log.max_timestamp(end_offset=24) == (0, NOW_MS, 0)
         results = [await read_without_blocking(partial(read, log, offset)) for offset in range(24)]
-        log.advance_log_start(7)
+        log.advance_local_start(7)
         assert await log.offset_for_timestamp(NOW_MS, end_offset=24) == (7, NOW_MS, 0)
         assert not blocking_reads
         assert results[7:] == [read(log, offset, BLOCKING) for offset in range(7, 24)]
@@ -83,7 +83,7 @@ def test_a_log_may_change_during_a_read(change: str, seed: int) -> None:
                 while log.log_end_offset < 24:
                     write(log, -1, b"new")
             elif change == "deletion":
-                log.advance_log_start(rng.randrange(20))
+                log.advance_local_start(rng.randrange(20))
                 await log.delete_expired(NOW_MS, 24)
             else:
                 await log.compact(high_watermark=24, now_ms=NOW_MS)

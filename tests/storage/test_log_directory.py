@@ -185,7 +185,7 @@ def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> 
         assert not directory.logs
         assert not directory.failed
         log = await directory.open_extra("metadata", CONFIG, now_ms=NOW_MS)
-        assert (log.log_start_offset, log.flushed_offset) == (1, 2)
+        assert (log.local_start_offset, log.flushed_offset) == (1, 2)
         await directory.close_directory()
 
     run(story())

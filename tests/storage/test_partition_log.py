@@ -109,12 +109,12 @@ def test_the_first_batch_may_exceed_max_bytes_unless_that_is_disabled(log: Parti
 
 def test_offsets_outside_the_log_are_rejected(log: PartitionLog) -> None:
     fill(log, 2)
-    log.advance_log_start(1)
+    log.advance_local_start(1)
     for offset in (-1, 0, 5):
         with pytest.raises(OffsetOutOfRangeError, match=f"offset {offset} is outside 1 to 4"):
             log.read(offset, 100, end_offset=4)
     with pytest.raises(OffsetOutOfRangeError):
-        log.advance_log_start(5)
+        log.advance_local_start(5)
 
 
 def damaged(data: bytes) -> bytes:
@@ -196,13 +196,13 @@ def test_an_epoch_without_records_is_replaced_by_an_older_one(log: PartitionLog)
 def test_a_metadata_log_may_start_at_any_offset_and_has_terms_as_epochs(disk: SimDisk) -> None:
     log = PartitionLog.create(disk, "metadata", LogConfig(), start_offset=1001)
     log.append_as_follower(batch(b"entry", base_offset=1001, leader_epoch=7))
-    assert (log.log_start_offset, log.log_end_offset, log.epoch_at(1001)) == (1001, 1002, 7)
+    assert (log.local_start_offset, log.log_end_offset, log.epoch_at(1001)) == (1001, 1002, 7)
     log.truncate_fully_and_start_at(5000)
-    assert (log.log_start_offset, log.log_end_offset, log.latest_epoch) == (5000, 5000, -1)
+    assert (log.local_start_offset, log.log_end_offset, log.latest_epoch) == (5000, 5000, -1)
     run(flush(log))
     disk.crash()
     again = PartitionLog.open(disk, "metadata", LogConfig(), clean=False, now_ms=NOW_MS)
-    assert (again.log_start_offset, again.log_end_offset, again.latest_epoch) == (5000, 5000, -1)
+    assert (again.local_start_offset, again.log_end_offset, again.latest_epoch) == (5000, 5000, -1)
 
 
 def test_lookups_by_time_find_the_first_record(log: PartitionLog) -> None:
@@ -213,7 +213,7 @@ def test_lookups_by_time_find_the_first_record(log: PartitionLog) -> None:
             assert found == (number * 2 + delta, NOW_MS + number * 10 + delta, 2)
     assert run(log.offset_for_timestamp(NOW_MS + 10_000, end_offset=60)) is None
     assert run(log.offset_for_timestamp(NOW_MS + 290, end_offset=58)) is None
-    log.advance_log_start(11)
+    log.advance_local_start(11)
     assert run(log.offset_for_timestamp(0, end_offset=60)) == (11, NOW_MS + 51, 2)
 
 
@@ -286,7 +286,7 @@ def test_a_log_without_appends_frees_the_space_of_deleted_records(disk: SimDisk)
     fill(log, 3, step_ms=0)
     log.roll_if_due(NOW_MS)
     assert len(state_of(log).segments) == 1
-    log.advance_log_start(log.log_end_offset)
+    log.advance_local_start(log.log_end_offset)
     log.roll_if_due(NOW_MS)
     assert expired_segments(state_of(log), NOW_MS, log.log_end_offset) == state_of(log).segments[:1]
 
@@ -351,7 +351,7 @@ def test_a_log_that_starts_within_a_batch_is_the_same_after_a_crash() -> None:
     for sequence in (0, 3):
         data = batch(b"a", b"b", b"c", producer_id=sequence, base_sequence=0)
         leader.append_as_leader(data, 0, NOW_MS)
-    leader.advance_log_start(4)
+    leader.advance_local_start(4)
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
     log.truncate_fully_and_start_at(4, leader.producers_before(4))
@@ -361,7 +361,7 @@ def test_a_log_that_starts_within_a_batch_is_the_same_after_a_crash() -> None:
     assert not log.checkpoint_is_due(NOW_MS)
     disk.crash()
     again = PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS)
-    assert (again.log_start_offset, again.log_end_offset) == (4, 6)
+    assert (again.local_start_offset, again.log_end_offset) == (4, 6)
     assert state_of(again).producers.view() == state_of(leader).producers.view()
     assert values_of(again) == [b"b", b"c"]
 
@@ -374,14 +374,14 @@ def test_a_failed_start_within_a_batch_leaves_an_empty_log() -> None:
     data = batch(b"a", b"b", b"c", base_offset=3, leader_epoch=0)
     with pytest.raises(CorruptBatchError):
         log.append_as_follower(damaged(data))
-    assert (log.log_start_offset, log.log_end_offset) == (4, 4)
+    assert (log.local_start_offset, log.log_end_offset) == (4, 4)
     with pytest.raises(DiskFullError):
         log.append_as_follower(data)
-    assert (log.log_start_offset, log.log_end_offset) == (3, 3)
+    assert (log.local_start_offset, log.log_end_offset) == (3, 3)
     disk.capacity = None
     log.truncate_fully_and_start_at(4)
     log.append_as_follower(data)
-    assert (log.log_start_offset, log.log_end_offset) == (4, 6)
+    assert (log.local_start_offset, log.log_end_offset) == (4, 6)
 
 
 @pytest.mark.parametrize("shape", UNDECODABLE)
@@ -403,6 +403,6 @@ def test_a_checkpoint_with_a_start_beyond_the_end_is_damage(disk: SimDisk, log: 
     run(log.close_log())
     saved = log_checkpoint.load(disk, "t-0")
     assert saved is not None
-    run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, log_start_offset=3)))
+    run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, local_start_offset=3)))
     with pytest.raises(LogDamagedError, match="before its start 3"):
         PartitionLog.open(disk, "t-0", log.config, clean=True, now_ms=NOW_MS)

@@ -179,7 +179,7 @@ class LogMachine(RuleBasedStateMachine):
     def delete_records(self, data: st.DataObject) -> None:
         """Increase the log start offset, and delete the segments below it."""
         self.log_start = data.draw(st.integers(self.log_start, self.end))
-        self.log.advance_log_start(self.log_start)
+        self.log.advance_local_start(self.log_start)
         if self.run(self.log.delete_expired(NOW_MS, self.log.flushed_offset)):
             self.all_durable()
             self.durable_start = self.log_start
@@ -187,13 +187,13 @@ class LogMachine(RuleBasedStateMachine):
     @rule()
     def copy(self) -> None:
         """Copy the log to a new follower, which starts at the log start offset, possibly within a batch."""
-        start, times = self.log.log_start_offset, AppendTimes(NOW_MS, NOW_MS)
+        start, times = self.log.local_start_offset, AppendTimes(NOW_MS, NOW_MS)
         copy = PartitionLog.create(SimDisk(self.rng), FOLDER, self.config)
         copy.truncate_fully_and_start_at(start, self.log.producers_before(start))
         while copy.log_end_offset < self.end:
             data = self.log.read(copy.log_end_offset, 1, end_offset=self.end)
             copy.append_as_follower(data, times)
-            assert copy.log_start_offset == start
+            assert copy.local_start_offset == start
         assert batches_of(copy) == batches_of(self.log)
         assert state_of(copy).producers.view() == state_of(self.log).producers.view()
 
@@ -204,7 +204,7 @@ class LogMachine(RuleBasedStateMachine):
         self.reopen(clean=False)
         found = tuple(batches_of(self.log))
         assert self.possible(found), (found, self.states)
-        self.model = (*self.below(self.log.log_start_offset), *found)
+        self.model = (*self.below(self.log.local_start_offset), *found)
         self.end = self.log.log_end_offset
         self.after_restart()
 
@@ -228,8 +228,8 @@ class LogMachine(RuleBasedStateMachine):
     def reopen(self, *, clean: bool) -> None:
         """Open the log from the disk."""
         self.log = PartitionLog.open(self.disk, FOLDER, self.config, clean=clean, now_ms=NOW_MS)
-        assert self.durable_start <= self.log.log_start_offset <= self.log_start
-        self.log_start = self.log.log_start_offset
+        assert self.durable_start <= self.log.local_start_offset <= self.log_start
+        self.log_start = self.log.local_start_offset
 
     def after_restart(self) -> None:
         """Sync the log, as LogDirectory does after loading it."""
@@ -245,7 +245,7 @@ class LogMachine(RuleBasedStateMachine):
 
     def possible(self, found: Batches) -> bool:
         """Return whether a power failure can result in these batches."""
-        start = self.log.log_start_offset
+        start = self.log.local_start_offset
         log_end = self.log.log_end_offset
         for state, end, least in self.states:
             visible = tuple(b for b in state if parse_header(b[2]).next_offset > start)
@@ -259,7 +259,7 @@ class LogMachine(RuleBasedStateMachine):
         """Compare all batches and leader epochs with the model."""
         log = self.log
         assert log.log_end_offset == self.end
-        assert log.log_start_offset == self.log_start
+        assert log.local_start_offset == self.log_start
         visible = [b for b in self.model if parse_header(b[2]).next_offset > self.log_start]
         limit = self.rng.choice((1, 200, 1 << 20))
         assert batches_of(log, max_bytes=limit) == visible

@@ -18,7 +18,7 @@ SEGMENTS = [SegmentFacts(n * 10, n * 10 + 10, 100, n * 1000) for n in range(5)]
 
 def count(config: LogConfig, now_ms: int = 0, high_watermark: int = 50, start: int = 0) -> int:
     """Return the number of segments that are deleted."""
-    return expired(SEGMENTS, config, now_ms=now_ms, high_watermark=high_watermark, log_start_offset=start)
+    return expired(SEGMENTS, config, now_ms=now_ms, high_watermark=high_watermark, local_start_offset=start)
 
 
 @pytest.mark.parametrize(("now_ms", "gone"), [(1000, 0), (1001, 1), (3001, 3), (4001, 4), (10**9, 4)])
@@ -85,8 +85,8 @@ def test_segments_are_deleted_after_the_new_log_start_is_durable() -> None:
         disk.on_step = None
         disk.crash()
         again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS)
-        assert again.log_start_offset in (0, 5)
-        assert values_of(again) == [b"%d" % n for n in range(again.log_start_offset, 6)]
+        assert again.local_start_offset in (0, 5)
+        assert values_of(again) == [b"%d" % n for n in range(again.local_start_offset, 6)]
 
 
 def test_a_record_after_a_long_pause_is_newer_than_the_last_checkpoint() -> None:

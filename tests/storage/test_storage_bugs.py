@@ -222,7 +222,7 @@ def test_s2_a_log_that_is_reset_while_old_segments_are_removed_opens_after_a_cra
     run(reset_during_a_checkpoint())
     disk.kill()
     log = reopen(disk)
-    assert (log.log_start_offset, log.log_end_offset) == (100, 101)
+    assert (log.local_start_offset, log.log_end_offset) == (100, 101)
 
 
 def test_s2_a_log_that_lacks_synced_records_is_rejected() -> None:

@@ -52,7 +52,7 @@ def end(log: PartitionLog, producer_id: int, *, commit: bool, decision: int | No
 
 
 def reads(log: PartitionLog, end: int, max_bytes: int = 1 << 20) -> list[tuple[int, memoryview]]:
-    offset, parts = log.log_start_offset, []
+    offset, parts = log.local_start_offset, []
     while offset < end:
         parts.append((offset, log.read(offset, max_bytes, end_offset=end)))
         if not len(parts[-1][1]):
@@ -115,13 +115,13 @@ class Model:
             await self._restart()
         elif action == "copy":
             self.log = new_log()
-            self.log.truncate_fully_and_start_at(log.log_start_offset, log.producers_before(log.log_start_offset))
+            self.log.truncate_fully_and_start_at(log.local_start_offset, log.producers_before(log.local_start_offset))
             for _, batches in reads(log, log.log_end_offset):
                 self.log.append_as_follower(batches)
             self.committed_end = log.log_end_offset
             await self.log.checkpoint()
         else:
-            log.advance_log_start(rng.randint(0, self.committed_end))
+            log.advance_local_start(rng.randint(0, self.committed_end))
             await log.checkpoint()
             await log.delete_expired(0, self.committed_end)
 
@@ -135,7 +135,7 @@ class Model:
 
     def check(self) -> None:
         pending: dict[int, dict[int, bytes]] = {-1: {}}
-        committed, start = pending[-1], self.log.log_start_offset
+        committed, start = pending[-1], self.log.local_start_offset
         for offset, (producer_id, content) in enumerate(self.entries):
             if isinstance(content, bytes):
                 pending.setdefault(producer_id, {})[offset] = content

@@ -33,7 +33,7 @@ def log() -> PartitionLog:
         stamp = NOW_MS + (1000 if number == 0 else 0)
         data = batch(b"v", timestamp_ms=stamp, producer_id=7, base_sequence=number)
         made.append_as_leader(data, 0, NOW_MS)
-    made.advance_log_start(1)
+    made.advance_local_start(1)
     return made
 
 

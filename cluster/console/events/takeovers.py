@@ -99,4 +99,4 @@ class TakeoverWatches:
 
 def _last_append_ms(partition: Partition) -> int:
     log = partition.log
-    return log.append_times(log.log_end_offset - 1).last_ms if log.log_end_offset > log.log_start_offset else 0
+    return log.append_times(log.log_end_offset - 1).last_ms if log.log_end_offset > log.local_start_offset else 0

@@ -21,7 +21,7 @@ class DeadLetterCount:
 
     def __init__(self, partition: Partition) -> None:
         self._partition = partition
-        self._start = partition.log.log_start_offset
+        self._start = partition.log.local_start_offset
         self._waiting = bytearray()
         self._is_unreadable = False
 
@@ -44,7 +44,7 @@ class DeadLetterCount:
 
     @property
     def _log_start(self) -> int:
-        return self._partition.log.log_start_offset
+        return self._partition.log.local_start_offset
 
     def _drop_deleted(self) -> None:
         if self._log_start > self._start:

@@ -11,8 +11,8 @@ from typing import NamedTuple, Protocol
 
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSession, FetchSessions
-from ottla.cluster.replication.partition import FollowerState, Partition
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import Fetched, FetchPosition, FetchService
 from ottla.cluster.services.quota_buckets import ClientQuotas

@@ -71,7 +71,7 @@ class LeaderCuts:
     def __init__(self, node: StorageDependencies) -> None:
         self.current = Cut()
         self._node = node
-        self._held: list[tuple[Partition, LeaderState]] = []
+        self._held: list[Partition] = []
         self._timer: asyncio.TimerHandle | None = None
 
     def is_pinned(self, partition: Partition) -> bool:
@@ -92,11 +92,11 @@ class LeaderCuts:
                 cut.starts[partition] = partition.start_offset, partition.remote
         cut = self._require(step.cut_id)
         for identity, leader_epoch in step.hold:
-            partition, state = self._leader(identity, leader_epoch)
+            partition, _ = self._leader(identity, leader_epoch)
             if not self._held:
                 self._end_after(HOLD_S)
-            state.is_held = True
-            self._held.append((partition, state))
+            partition.hold_commits()
+            self._held.append(partition)
         async for identity, leader_epoch in in_slices(step.note):
             self._note(cut, identity, leader_epoch)
         if step.awaits_markers:
@@ -177,7 +177,5 @@ class LeaderCuts:
 
     def _release(self) -> None:
         held, self._held = self._held, []
-        for partition, state in held:
-            state.is_held = False
-            if partition.role is state and state.advance_high_watermark():
-                partition.high_watermark_moved()
+        for partition in held:
+            partition.release_commits()

@@ -46,7 +46,7 @@ async def intact_chains(stores: Stores, partition: Partition, offset: int) -> tu
                 return ()
             name = ObjectName.parse(entry.name)
             end = min(entry.base_offset, name.base_offset if name else 0)
-            if end >= partition.log.log_start_offset:
+            if end >= partition.log.local_start_offset:
                 async for previous, last in chains.chunks_between(remote, end - 1, end):
                     root = summary(last.name, await chains.manifest(previous, last.name))
                     return *remote.chains[: remote.chains.index(previous)], replace(previous, root=root)

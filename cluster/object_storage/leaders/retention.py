@@ -54,8 +54,8 @@ class Retention:
     def _advance_local_start(self, partition: Partition, epoch: int, offset: int) -> None:
         partition.leader_in(epoch)
         if not self._cuts.is_pinned(partition):
-            partition.log.advance_log_start(min(offset, partition.high_watermark))
-            partition.high_watermark_moved()
+            partition.advance_local_start(min(offset, partition.high_watermark))
+        partition.wake_readers()
 
     async def run_total_retention(self) -> None:
         """Delete expired segments and everything before them, also while the store is down. Runs until cancelled."""
@@ -68,7 +68,7 @@ class Retention:
                     local = partition.log
                     expired = local.expired_offset(local.config, self._now_ms(), partition.high_watermark)
                     # Segments below the local start count as expired, but their records may still be remote.
-                    if (offset := max(expired, partition.start_offset)) > local.log_start_offset:
+                    if (offset := max(expired, partition.start_offset)) > local.local_start_offset:
                         tasks.create_task(self._delete_expired(partition, offset))
 
     async def _delete_expired(self, partition: Partition, offset: int) -> None:
@@ -132,7 +132,7 @@ class Retention:
         local, config = partition.log, partition.log.config
         if entry.end_offset <= partition.start_offset:
             return True
-        if not config.deletes or entry.end_offset > local.log_start_offset:
+        if not config.deletes or entry.end_offset > local.local_start_offset:
             return False
         if 0 <= config.retention_ms < self._now_ms() - max(entry.append_ms, partition.remote.restored_ms):
             return True

@@ -177,7 +177,7 @@ class LeaderScheduler:
         if not remote.chains:
             return None
         if partition.has_remote_part:
-            return Job.CLOSE_GAP if local.log_start_offset > remote.end_offset else None
+            return Job.CLOSE_GAP if local.local_start_offset > remote.end_offset else None
         if remote.chains[0].url != self._node.url:
             return Job.FORGET
         registration = self._node.metadata.image.partition(*partition.identity)
@@ -190,7 +190,7 @@ class LeaderScheduler:
         if now_ms < progress.retention_ms or self._cuts.is_pinned(partition):
             return []
         jobs = []
-        if self._retention.freeable_offset(partition, remote.end_offset) > local.log_start_offset:
+        if self._retention.freeable_offset(partition, remote.end_offset) > local.local_start_offset:
             jobs.append(Job.FREE)
         if self._retention.has_expired_chunks(partition):
             jobs.append(Job.EXPIRE)
@@ -241,7 +241,7 @@ class LeaderScheduler:
     def suspect(self, partition: Partition, offset: int) -> None:
         """Look for a lost object from an offset on, if this node leads the partition and has these records."""
         progress = self._progress.get(partition)
-        if progress is not None and progress.suspect_offset is None and offset >= partition.log.log_start_offset:
+        if progress is not None and progress.suspect_offset is None and offset >= partition.log.local_start_offset:
             progress.suspect_offset = offset
 
     async def _repair(self, partition: Partition, epoch: int) -> None:
@@ -255,7 +255,7 @@ class LeaderScheduler:
         try:
             await self._retention.free_disk(partition, epoch)
         except LOST:
-            self.suspect(partition, partition.log.log_start_offset)
+            self.suspect(partition, partition.log.local_start_offset)
             raise
 
     async def _upload(self, partition: Partition, epoch: int) -> None:
@@ -305,7 +305,7 @@ class LeaderScheduler:
         if not local.config.is_backed_up:
             return f"does not upload: {URL_KEY} is not set"
         if local.config.compacts and partition.has_remote_part:
-            return f"compaction keeps all tombstones, and the remote records before offset {local.log_start_offset}"
+            return f"compaction keeps all tombstones, and the remote records before offset {local.local_start_offset}"
         if partition.uploaded_offset >= partition.last_stable_offset < partition.high_watermark:
             return f"uploads wait for the open transaction at offset {partition.last_stable_offset}"
         if 0 <= local.config.local_retention_bytes < local.size_bytes // 2:

@@ -53,12 +53,9 @@ class Uploader:
     async def replace_backup(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Upload the whole local log again, so that a restore does not download what compaction has removed."""
         remote, is_unchanged = partition.remote, partition.log.unchanged()
-        partition.is_replacing_backup = True
-        try:
+        with partition.pause_compaction():
             offsets = range(partition.start_offset, max(end_offset, remote.end_offset))
             chains = await self._new_chain(partition, epoch, offsets, {})
-        finally:
-            partition.is_replacing_backup = False
         if not is_unchanged():
             raise BackupError(f"{partition.name} was compacted during its upload, which will be repeated")
         await self._commits.commit_log(partition, epoch, _ending_with(remote, chains, partition))
@@ -89,7 +86,7 @@ class Uploader:
             try:
                 chunks.append(await self._chains.read_chunk(source, entry))
             except LOST as error:
-                local_start = partition.log.log_start_offset
+                local_start = partition.log.local_start_offset
                 if entry.base_offset < local_start:
                     lost = replace(entry, end_offset=min(entry.end_offset, local_start))
                     chunks.append(accept_loss(self._node, partition, lost, error))
@@ -112,7 +109,7 @@ class Uploader:
         After a recovery of the quorum, the store has the records although the metadata has lost their commits.
         Otherwise this replica's own retention has deleted them before the cluster had a store (redpanda#26052).
         """
-        remote, local_start = partition.remote, partition.log.log_start_offset
+        remote, local_start = partition.remote, partition.log.local_start_offset
         chain = remote.chains[-1]
         await self._chains.require_stored(chain, (await self._chains.manifest(chain, chain.root.name))[-1])
         candidates = [

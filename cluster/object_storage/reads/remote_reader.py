@@ -43,7 +43,7 @@ class RemoteReader:
         self, partition: Partition, offset: int, max_bytes: int, *, min_one_batch: bool
     ) -> tuple[LogRead, list[AbortedTransaction]]:
         """Read as `RemoteTier` describes."""
-        cached, local_start = self.cache.find(partition.identity, offset), partition.log.log_start_offset
+        cached, local_start = self.cache.find(partition.identity, offset), partition.log.local_start_offset
         if cached is None:
             if (error := self._request(partition, offset)) is not None:
                 raise copy(error)
@@ -62,7 +62,7 @@ class RemoteReader:
         if following := self.cache.find(partition.identity, offsets[-1]):
             offsets = offsets + following.read_ahead
         for offset in offsets[:READ_AHEAD_CHUNKS]:
-            if offset < partition.log.log_start_offset and self.cache.find(partition.identity, offset) is None:
+            if offset < partition.log.local_start_offset and self.cache.find(partition.identity, offset) is None:
                 self._request(partition, offset)
 
     def _request(self, partition: Partition, offset: int) -> OttlaError | None:
@@ -91,12 +91,12 @@ class RemoteReader:
         except OttlaError as error:
             self._lines.write(logging.WARNING, "remote read failed", partition=partition.name, error=str(error))
             downloads[offset] = error
-            partition.on_commit.run()
+            partition.wake_readers()
             await asyncio.sleep(FAILURE_S)
         del downloads[offset]
         if not downloads:
             del self._downloads[partition]
-        partition.on_commit.run()
+        partition.wake_readers()
 
     async def _load(self, partition: Partition, offset: int) -> None:
         places = [place async for place in self._chains.chunks_between(partition.remote, offset, offset + 1)]

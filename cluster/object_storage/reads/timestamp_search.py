@@ -24,7 +24,7 @@ class TimestampSearch:
 
     async def offset_for_timestamp(self, partition: Partition, timestamp_ms: int | None) -> TimestampedOffset | None:
         """Search as `RemoteTier` describes."""
-        remote, offsets = partition.remote, range(partition.start_offset, partition.log.log_start_offset)
+        remote, offsets = partition.remote, range(partition.start_offset, partition.log.local_start_offset)
         if remote.end_offset < offsets.stop:
             raise ObjectStoreError(f"this node does not know all objects of {partition.name} yet: try again")
         async with time_limit(SEARCH_S, f"the search in {partition.name}"), self._slots:

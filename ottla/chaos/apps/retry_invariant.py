@@ -66,7 +66,7 @@ class RetryInvariant:
 
     def _read_replica(self, replica: Partition) -> None:
         log = replica.log
-        offset = max(self._read_to.get(replica, 0), log.log_start_offset)
+        offset = max(self._read_to.get(replica, 0), log.local_start_offset)
         while offset < log.log_end_offset and (batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
             for record in decode_batches(batches):
                 self._copied.update(numbers_in(record.headers))

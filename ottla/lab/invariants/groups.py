@@ -79,7 +79,7 @@ class OffsetReplayInvariant:
         offsets, loader, position = self._replayed.get(shard) or (
             CommittedOffsets(),
             OffsetLoader(),
-            log.log_start_offset,
+            log.local_start_offset,
         )
         while position < committed and len(batches := log.read(position, 1 << 20, end_offset=committed)):
             for producer_id, record in stored_records(batches):

@@ -50,6 +50,6 @@ def _last_committed_batch(partition: Partition, data: bytes) -> bytes:
     # An earlier fault may have damaged the file.
     with suppress(OttlaError):
         for position, header in iter_validated(data):
-            if partition.log.log_start_offset < header.next_offset <= committed:
+            if partition.log.local_start_offset < header.next_offset <= committed:
                 found = data[position : position + header.size]
     return found

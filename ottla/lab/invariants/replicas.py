@@ -96,7 +96,7 @@ class ReplicaInvariants:
             f"its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
         )
         found = log.epoch_at(offset - 1)
-        assert offset <= log.log_start_offset or found == epoch, (
+        assert offset <= log.local_start_offset or found == epoch, (
             f"{candidate.name} on node {node_id}, which may be elected: "
             f"the record before {offset} is of epoch {found}, the committed one was of {epoch} (I1)"
         )
@@ -131,10 +131,10 @@ class ReplicaInvariants:
     def _check_replica(self, broker: Broker, partition: Partition) -> None:
         log, committed = partition.log, partition.high_watermark
         where = f"{partition.name} on node {broker.node_id}"
-        assert log.log_start_offset <= committed <= log.log_end_offset, (
+        assert log.local_start_offset <= committed <= log.log_end_offset, (
             f"{where}: high watermark {committed} is outside its log {log!r} (I6)"
         )
-        offset = max(log.log_start_offset, min(self._checked_to.get(partition, 0), committed))
+        offset = max(log.local_start_offset, min(self._checked_to.get(partition, 0), committed))
         # Each replica compacts on its own, which rewrites batches.
         while offset < committed and not log.config.compacts:
             try:

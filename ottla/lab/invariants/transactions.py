@@ -56,12 +56,12 @@ class TransactionInvariants:
                     pending.setdefault(header.producer_id, []).append((header.base_offset, header in aborted))
         replayed = {producer_id: offsets[0][0] for producer_id, offsets in pending.items()}
         live = dict(log.open_transactions)
-        replayed |= {producer_id: first for producer_id, first in live.items() if first < log.log_start_offset}
+        replayed |= {producer_id: first for producer_id, first in live.items() if first < log.local_start_offset}
         assert live == replayed, f"{where}: the open transactions are {live}, but its log has {replayed}"
 
 
 def _reads(log: PartitionLog) -> Iterator[tuple[int, memoryview]]:
-    offset = log.log_start_offset
+    offset = log.local_start_offset
     while offset < log.log_end_offset and len(batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
         yield offset, batches
         offset = end_offset(batches)

@@ -53,7 +53,7 @@ def filled(index: int = 0, **config: Any) -> Partition:
 
 def values(partition: Partition) -> list[bytes | None]:
     found = []
-    offset = partition.log.log_start_offset
+    offset = partition.log.local_start_offset
     while offset < partition.log.log_end_offset:
         data = partition.read_to_high_watermark(offset, 1 << 20)
         found += [record.value for record in decode_batches(data.batches)]
@@ -65,7 +65,7 @@ def test_old_segments_are_deleted() -> None:
     partition = filled(retention_ms=HOUR_MS)
     harness, _ = keeper(partition, now_ms=NOW_MS + 2 * HOUR_MS)
     simulate(look_after(harness))
-    assert partition.log.log_start_offset == 10
+    assert partition.log.local_start_offset == 10
 
 
 def test_with_a_wrong_clock_only_size_counts() -> None:
@@ -76,8 +76,8 @@ def test_with_a_wrong_clock_only_size_counts() -> None:
     manager: Any = SimpleNamespace(partitions={each.identity: each for each in (old, large, compacted)})
     wrong = SetClock(wall=NOW_MS + 999 * HOUR_MS, may_delete=False)
     simulate(look_after(Housekeeping(manager, wrong, settings(), MetadataCache())))
-    assert old.log.log_start_offset == 0
-    assert large.log.log_start_offset > 0
+    assert old.log.local_start_offset == 0
+    assert large.log.local_start_offset > 0
     assert len(values(compacted)) == 10
 
 
@@ -144,7 +144,7 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
         running.cancel()
 
     simulate(story())
-    assert old.log.log_start_offset == 10
+    assert old.log.local_start_offset == 10
 
 
 @pytest.mark.parametrize("steps", range(0, 60, 3))

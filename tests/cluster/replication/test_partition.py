@@ -20,11 +20,7 @@ def put(partition: Partition, data: bytes, *, acks_all: bool = True) -> Appended
 
 
 def ack(partition: Partition, offset: int) -> None:
-    moved = partition.leader().follower_acked(
-        2, offset, log_end_offset=partition.log.log_end_offset, broker_epoch=1, now_ms=0
-    )
-    if moved:
-        partition.high_watermark_moved()
+    partition.follower_acked(2, offset, broker_epoch=1, now_ms=0)
 
 
 def test_a_follower_refuses_and_names_the_leader() -> None:
@@ -93,7 +89,6 @@ def test_another_epoch_never_completes_a_wait(again: bool) -> None:
             partition.truncate(0)
             partition.log.append_as_follower(batch(b"x", b"y", leader_epoch=2), AppendTimes(NOW_MS, NOW_MS))
             partition.follower_saw(2)
-            partition.high_watermark_moved()
         with pytest.raises(NotLeaderOrFollowerError):
             await done
 
@@ -261,7 +256,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
 def test_a_follower_keeps_its_high_watermark_within_its_log_whatever_the_leader_sends() -> None:
     partition = replica(1)
     partition.append_as_follower(batch(b"a", b"b", b"c", leader_epoch=1), AppendTimes(NOW_MS, NOW_MS))
-    partition.log.advance_log_start(2)
+    partition.log.advance_local_start(2)
     partition.follower_saw(1)
     assert partition.high_watermark == 2
 

@@ -204,10 +204,10 @@ def test_a_follower_left_behind_the_log_start_begins_there() -> None:
         lead(leader, 1)
         append(leader, *(b"v" for _ in range(10)))
         append(leader, b"last")
-        leader.log.advance_log_start(10)
+        leader.log.advance_local_start(10)
         pair = Pair([leader], [follower])
         await pair.run(pair.equal)
-        assert follower.log.log_start_offset == 10
+        assert follower.log.local_start_offset == 10
 
     simulate(run())
 
@@ -242,14 +242,14 @@ def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -
         on, leader = disk(), replica(1)
         lead(leader, 1)
         append(leader, *(b"%d" % number for number in range(10)))
-        leader.log.advance_log_start(5)
+        leader.log.advance_local_start(5)
         if more:
             append(leader, more)
         pair = Pair([leader], [replica(2, on=on)])
         await pair.run(pair.equal)
         follower = pair.followers[0]
         assert values_of(follower.log) == values_of(leader.log)
-        assert follower.log.log_start_offset == 5
+        assert follower.log.local_start_offset == 5
         for epoch in range(3):
             end = leader.log.end_offset_for_epoch(epoch)
             assert follower.log.end_offset_for_epoch(epoch) == end
@@ -259,7 +259,7 @@ def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -
         append(leader, b"after its restart")
         pair = Pair([leader], [again])
         await pair.run(pair.equal)
-        assert again.log.log_start_offset == 5
+        assert again.log.local_start_offset == 5
 
     simulate(run())
 
@@ -278,7 +278,7 @@ def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted: int)
         for each in batches:
             leader.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
             flush(leader)
-        leader.log.advance_log_start(deleted)
+        leader.log.advance_local_start(deleted)
         pair = Pair([leader], [follower])
 
         async def work() -> None:
@@ -303,9 +303,8 @@ def test_a_new_log_start_is_replicated_without_new_records() -> None:
         async def work() -> None:
             append(leader, b"a", b"b", b"c")
             await pair.equal()
-            leader.log.advance_log_start(2)
-            leader.high_watermark_moved()
-            await until(lambda: follower.log.log_start_offset == 2, 1.0, "the new log start")
+            leader.advance_local_start(2)
+            await until(lambda: follower.log.local_start_offset == 2, 1.0, "the new log start")
 
         await pair.run(work)
 

@@ -24,4 +24,4 @@ def test_only_a_known_other_epoch_discards_the_log(last_epoch: int, offsets: tup
     partition, entry = Partition(TopicIdPartition(UUID(int=1), 0), "t", log, 1), ManifestEntry("", 0, 2, 0, 0, 0, 0, 2)
     partition.remote = RemoteLog(chains=(ObjectChain("", "", entry, entry, 1, 0),), last_epoch=last_epoch)
     skip_uploaded_offsets(partition, PartitionRegistration(replicas=(1,), isr=(1,), leader_epoch=3, unclean_epoch=3), 1)
-    assert (log.log_start_offset, log.log_end_offset) == offsets
+    assert (log.local_start_offset, log.log_end_offset) == offsets

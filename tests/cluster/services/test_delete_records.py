@@ -51,7 +51,7 @@ def test_records_of_the_offsets_topic_cannot_be_deleted(topic: str) -> None:
     partition = leading()
     refused = simulate(deleting(partition).delete(ANYBODY, topic, 0, 1))
     assert isinstance(refused.error, InternalTopicError)
-    assert partition.log.log_start_offset == 0
+    assert partition.log.local_start_offset == 0
 
 
 def test_a_deletion_is_not_confirmed_by_a_leader_deposed_meanwhile() -> None:
@@ -70,7 +70,7 @@ def test_a_deletion_survives_a_power_loss() -> None:
     assert simulate(deleting(partition).delete(ANYBODY, "t", 0, 1)).error is None
     on.crash()
     again = PartitionLog.open(on, "t-0", LogConfig(), clean=False, now_ms=NOW_MS)
-    assert again.log_start_offset == 1
+    assert again.local_start_offset == 1
 
 
 def test_a_follower_deletes_nothing_of_its_own() -> None:
@@ -78,13 +78,13 @@ def test_a_follower_deletes_nothing_of_its_own() -> None:
     partition.become_follower(2, 2)
     refused = simulate(deleting(partition).delete(ANYBODY, "t", 0, 1))
     assert isinstance(refused.error, NotLeaderOrFollowerError)
-    assert partition.log.log_start_offset == 0
+    assert partition.log.local_start_offset == 0
 
 
 def test_consumers_and_followers_are_told() -> None:
     partition = leading()
     told: list[int] = []
-    partition.on_commit.add(lambda: told.append(partition.log.log_start_offset))
+    partition.on_commit.add(lambda: told.append(partition.log.local_start_offset))
     simulate(deleting(partition).delete(ANYBODY, "t", 0, 1))
     assert told == [1]
 

@@ -286,8 +286,7 @@ def test_a_disconnect_does_not_cancel_other_waiters() -> None:
         await asyncio.wait([task])
         assert task.cancelled()
         flush(partition)
-        if partition.leader().follower_acked(2, 2, log_end_offset=2, broker_epoch=1, now_ms=0):
-            partition.high_watermark_moved()
+        partition.follower_acked(2, 2, broker_epoch=1, now_ms=0)
         await ProduceService.wait_for_replicas([staying], 1.0)
         assert staying.error is None
 

@@ -163,7 +163,7 @@ def test_a_broken_image_stops_after_one_pod_and_a_good_one_repairs_it(tmp_path: 
     with installed_cluster(tmp_path) as cluster, nothing_lost(), no_write_refused(cluster):
         cluster.follow("Upgrading", {"0.2.0": BROKEN_TAG, "kubectl rollout status": "exit #"})
         wait_until(lambda: cluster.kubelet.latest_worker("ottla-3").restarts >= 5, "the broken pod keeps restarting")
-        assert images(cluster) == ["0.1.0", "0.1.0", BROKEN_TAG]
+        assert images(cluster) == ["0.2.0.dev0", "0.2.0.dev0", BROKEN_TAG]
         assert [worker.name for worker in cluster.kubelet.workers.values() if worker.is_terminating] == ["ottla-3"]
 
         cluster.follow("Upgrading")

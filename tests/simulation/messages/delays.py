@@ -136,7 +136,7 @@ def committed(cluster: SimCluster) -> list[Entry]:
             # The partition is still being created.
             continue
         best = max(replicas, key=lambda each: each.high_watermark)
-        offset = best.log.log_start_offset
+        offset = best.log.local_start_offset
         while offset < best.high_watermark:
             read = best.read(offset, 1 << 20, end_offset=best.high_watermark)
             found += (

@@ -74,7 +74,7 @@ async def test_a_replaced_node_needs_no_store_and_serves_all_as_the_leader() -> 
         await until_in_sync(cluster, 1)
         await cluster.change(ElectLeaders())
         await cluster.fill(range(70, 80))
-        assert (leader_id(cluster), cluster.replica().log.log_start_offset) == (preferred, 60)
+        assert (leader_id(cluster), cluster.replica().log.local_start_offset) == (preferred, 60)
         cluster.stores.is_down = False
         assert await cluster.read() == numbered(range(80))
 
@@ -200,7 +200,7 @@ async def test_remote_records_stay_readable_when_tiering_and_the_store_are_turne
         await cluster.configure({"remote.storage.url": ""}, None)
         await restart(cluster)
         await until_obstacle(cluster, "remote.storage.url is not set")
-        assert cluster.replica().log.log_start_offset == 20
+        assert cluster.replica().log.local_start_offset == 20
         assert await cluster.read() == numbered(range(40))
 
 
@@ -404,7 +404,7 @@ async def test_nothing_is_freed_while_a_node_sees_another_folder() -> None:
         await until_obstacle(cluster, f"node {follower}: file:///backup lacks an object")
         await cluster.kill(follower)
         await until_obstacle(cluster, f"node {follower} is down")
-        assert cluster.replica().log.log_start_offset == 0
+        assert cluster.replica().log.local_start_offset == 0
         cluster.stores = shared
         await cluster.start(follower)
         await until_in_sync(cluster, 1)
