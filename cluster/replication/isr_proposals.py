@@ -112,6 +112,7 @@ class IsrProposals:
         behind = state.lagging(partition.log.log_end_offset, lag_time_max_ms, now_ms)
         full = state.without_room(behind)
         if behind:
+            state.note_lag(behind, now_ms)
             self._log_event(logging.WARNING, "replicas fell behind", partition, replicas=sorted(behind))
         if full:
             self._log_event(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))

@@ -70,6 +70,7 @@ class FollowerProgress(msgspec.Struct):
     broker_epoch: the follower's incarnation, so that a restarted follower cannot join on its past progress (KIP-903).
     no_room: the follower has reported a full disk and has not resubscribed since.
     local_start_offset: when it subscribed. It is above the leader's if the leader has missed a deletion.
+    lagged_ms: when the leader last proposed to remove it from the ISR because of its lag.
     """
 
     end_offset: int = -1
@@ -79,6 +80,7 @@ class FollowerProgress(msgspec.Struct):
     mark_ms: int = 0
     no_room: bool = False
     local_start_offset: int = 0
+    lagged_ms: int = 0
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
         """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
@@ -223,6 +225,9 @@ class LeaderState(msgspec.Struct):
 
         A follower may join once it holds the high watermark and the start of this leader epoch. Before that, its log
         may still differ from ours or lack records that a consumer has read (KAFKA-7128).
+
+        A follower that was removed for its lag must also have caught up since. The high watermark may have stood still,
+        and a silent follower would then join and leave without end.
         """
         if self.in_flight:
             return None
@@ -231,7 +236,7 @@ class LeaderState(msgspec.Struct):
             progress = self.followers.get(replica)
             if progress is None or replica in self.isr:
                 continue
-            if progress.end_offset < needed or progress.no_room:
+            if progress.end_offset < needed or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue
             if eligible(replica, progress.broker_epoch):
                 return replica
@@ -254,6 +259,11 @@ class LeaderState(msgspec.Struct):
             and progress.end_offset < log_end_offset
             and now_ms - progress.caught_up_ms > lag_time_max_ms
         )
+
+    def note_lag(self, replicas: Iterable[int], now_ms: int) -> None:
+        """Record that these followers leave the ISR because they have fallen behind."""
+        for replica in replicas:
+            self.followers[replica].lagged_ms = now_ms
 
     def ineligible(self, eligible: Callable[[int, int], bool]) -> frozenset[int]:
         """Return ISR members that have sent messages in this epoch but are no longer eligible (as in `may_join`)."""

@@ -60,6 +60,21 @@ def test_a_replica_with_a_full_disk_leaves_the_isr_if_enough_remain() -> None:
     assert state.may_join(anyone) == 2
 
 
+def test_a_follower_that_was_removed_for_its_lag_joins_only_after_it_has_caught_up() -> None:
+    """It holds the high watermark, which stands still below min.insync.replicas."""
+    state = leader(end=10, high_watermark=10, min_isr=3)
+    ack(state, 3, 10, end=10)
+    ack(state, 2, 11, end=11)
+    assert state.lagging(11, 1000, 2000) == {3}
+    state.note_lag([3], 2000)
+    state.metadata_changed(partition_epoch=8, replicas=(1, 2, 3), isr=(1, 2), now_ms=2000)
+    assert state.may_join(anyone) is None
+    ack(state, 3, 10, end=11, now_ms=3000)
+    assert state.may_join(anyone) is None, "a message without progress is not enough"
+    ack(state, 3, 11, end=11, now_ms=4000)
+    assert state.may_join(anyone) == 3
+
+
 def test_bytes_that_the_leader_has_not_synced_do_not_count() -> None:
     """S5."""
     state = leader()
