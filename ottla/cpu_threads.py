@@ -7,24 +7,28 @@ heartbeats and all clients. So there is one limit for decoding, packing, validat
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from functools import partial
 from typing import ParamSpec, TypeVar
 from weakref import WeakKeyDictionary
+
+from ottla.interleaving import INTERLEAVING
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 CPU_THREADS = 2
 
-_slots: WeakKeyDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore] = WeakKeyDictionary()
+_slots: WeakKeyDictionary[object, asyncio.Semaphore] = WeakKeyDictionary()
 
 
 @asynccontextmanager
 async def cpu_thread_slot() -> AsyncIterator[None]:
     """Wait for the right to run one CPU-heavy thread. Do not nest calls: the inner one may wait forever."""
-    loop = asyncio.get_running_loop()
-    slots = _slots.get(loop)
+    # Simulated processes share one event loop.
+    process = INTERLEAVING.get() or asyncio.get_running_loop()
+    slots = _slots.get(process)
     if slots is None:
-        slots = _slots[loop] = asyncio.Semaphore(CPU_THREADS)
+        slots = _slots[process] = asyncio.Semaphore(CPU_THREADS)
     async with slots:
         yield
 
@@ -32,4 +36,10 @@ async def cpu_thread_slot() -> AsyncIterator[None]:
 async def run_in_cpu_thread(work: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
     """Return the result of CPU-heavy work that is done in a thread. Raises what the work raises."""
     async with cpu_thread_slot():
-        return await asyncio.to_thread(work, *args, **kwargs)
+        return await run_in_held_slot(partial(work, *args, **kwargs))
+
+
+async def run_in_held_slot(work: Callable[[], T]) -> T:
+    """Do the same as `run_in_cpu_thread`, for a caller that holds a `cpu_thread_slot`."""
+    interleaving = INTERLEAVING.get()
+    return await (asyncio.to_thread(work) if interleaving is None else interleaving.run_like_thread(work))

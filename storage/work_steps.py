@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 from typing import Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
-from ottla.cpu_threads import cpu_thread_slot
+from ottla.cpu_threads import cpu_thread_slot, run_in_held_slot
 from ottla.storage.errors import NotCachedError
 
 T = TypeVar("T")
@@ -112,7 +112,7 @@ async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) 
                 if not has_turn:
                     await held.enter_async_context(cpu_thread_slot())
                     has_turn = True
-                await asyncio.to_thread(job.run_job)
+                await run_in_held_slot(job.run_job)
             if not still_good():
                 steps.close()
                 return None

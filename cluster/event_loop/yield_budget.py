@@ -1,11 +1,11 @@
 """Processes requests with thousands of items in pieces, so that other requests run in between."""
 
-import math
 from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from typing import Any, TypeVar
 
-from ottla.clock import IS_SIMULATED, real_time
+from ottla.clock import real_time
+from ottla.interleaving import INTERLEAVING
 from ottla.storage.work_steps import yield_to_loop
 
 HELD_S = 0.005
@@ -25,12 +25,15 @@ class YieldBudget:
 
     def __init__(self, share: float = 1.0) -> None:
         """share: fraction of the usual budget. Use less for work that no client waits for."""
-        self._share = math.inf if IS_SIMULATED.get() else share
+        self._share = share
+        self._interleaving = INTERLEAVING.get()
         self._since_s = real_time.perf_counter()
 
     async def pause(self) -> None:
         """Yield to the event loop if the budget is used up; otherwise this costs almost nothing."""
-        if real_time.perf_counter() - self._since_s > HELD_S * self._share:
+        if self._interleaving is not None:
+            await self._interleaving.maybe_yield()
+        elif real_time.perf_counter() - self._since_s > HELD_S * self._share:
             await yield_to_loop()
             self._since_s = real_time.perf_counter()
 

@@ -7,6 +7,7 @@ of the time of a simulation.
 
 import asyncio
 import math
+import random
 from collections import deque
 from collections.abc import Coroutine
 from contextvars import Context, copy_context
@@ -14,6 +15,7 @@ from heapq import heapify, heappop, heappush
 from typing import Any, TypeVar
 
 from ottla.clock import IS_SIMULATED
+from ottla.interleaving import INTERLEAVING, Interleaving
 from ottla.lab.pausable_loop import PausableCallbacks
 
 T = TypeVar("T")
@@ -178,7 +180,7 @@ class SimLoop(asyncio.BaseEventLoop):
         return _Task(self._tasks_made, coro, loop=self, name=name, context=context)
 
     def run_in_executor(self, *_: Any) -> Any:  # type: ignore[override]
-        """Raise AssertionError: a simulation has no threads."""
+        """Raise AssertionError: a simulation has no threads. `run_in_cpu_thread` works without one."""
         raise AssertionError("the simulation cannot run a function in a thread")
 
 
@@ -186,6 +188,7 @@ def simulate(work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to its end on a new SimLoop. Also fails when a task left an unhandled exception."""
     loop, context = SimLoop(), copy_context()
     context.run(IS_SIMULATED.set, True)
+    context.run(INTERLEAVING.set, Interleaving(random.Random(0)))
     with asyncio.Runner(loop_factory=lambda: loop) as runner:
         try:
             result = runner.run(work, context=context)

@@ -14,6 +14,7 @@ from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.interleaving import INTERLEAVING, Interleaving
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
@@ -93,6 +94,7 @@ class SimNode:
     async def _live(self) -> None:
         NODE.set(self.node_id)
         world, config = self._world, self._world.config(self)
+        INTERLEAVING.set(Interleaving(world.stream(f"delays {self.node_id} life {self.lives}"), world.yield_chance))
         life = self._life = ProcessDisk(self.disk)
         address = self.address
         network = self._network = SimPeerNetwork(
@@ -198,6 +200,8 @@ class SimCluster:
 
     has_kafka = False
     """Whether the nodes have Kafka listeners."""
+    yield_chance = 0.0
+    """How often long work of the nodes yields to the event loop where it may, from 0 to 1."""
 
     def __init__(self, seed: int, nodes: int = 3, *, lag_time_max_ms: int | None = None, **settings: Any) -> None:
         self.seed = seed

@@ -8,6 +8,7 @@ import pytest
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.request_splitting import A_PART
+from ottla.interleaving import INTERLEAVING
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.replies import CreatedTopic, Done, Reply, TopicsCreated
@@ -73,6 +74,7 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
             await asyncio.sleep(0)
 
     async def run() -> None:
+        INTERLEAVING.set(None)
         other = asyncio.create_task(somebody_else())
         early: Any = NotesTurns()
         nothing: Any = None
