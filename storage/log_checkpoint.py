@@ -38,6 +38,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     last_append_ms: int
     created_ms: int
     metadata_level: int = 0
+    purged_offset: int | None = None
+    """As in `LogState`. Release 0.1.0 does not write it."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

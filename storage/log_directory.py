@@ -6,6 +6,7 @@
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
     <...>.<uuid>-<...>-delete/    a deleted log whose files are being removed
     <...>.<uuid>-<...>-stray/     a log that the metadata no longer contain, or truncated records (stray_logs.py)
+    <...>.<uuid>-<...>-replaced/  the old log of a replica that is being copied again (replaced_logs.py)
 
 A log that can't be read stays unchanged and is listed in `failed`: nothing is deleted because it is unreadable.
 """
@@ -277,9 +278,9 @@ class LogDirectory:
             return
         self._forget(key)
         await log.close_log(clean=False)
-        self._remove_later(await self._renamed(log.folder, key, DELETED_SUFFIX))
+        await self.delete_folder(log.folder, key)
 
-    async def set_aside(self, topic_id: str, partition: int) -> str | None:
+    async def set_aside(self, topic_id: str, partition: int, suffix: str = STRAY_SUFFIX) -> str | None:
         """Close a log and keep it under another name, which is returned. Returns None if there is none.
 
         Raises LogOfflineError.
@@ -294,9 +295,7 @@ class LogDirectory:
         except OttlaError as error:
             # For example, the disk is full. The log will be opened as after a crash.
             self.failed[log.folder] = error
-        target = await self._renamed(log.folder, key, STRAY_SUFFIX)
-        self.failed.pop(log.folder, None)
-        return target
+        return await self.rename_folder(log.folder, key, suffix)
 
     async def create_stray(self, identity: LogIdentity, start_offset: int, batches: AsyncIterable[Buffer]) -> str:
         """Write a stray log durably and return its folder. Raises DiskFullError, LogOfflineError.
@@ -324,14 +323,15 @@ class LogDirectory:
             self._remove_later(folder)
             raise
 
-    async def delete_stray(self, folder: str, identity: LogIdentity) -> None:
-        """Delete a stray log permanently; its files are removed in the background. Raises LogOfflineError."""
-        key = LogKey(identity.topic_id, identity.partition)
-        self._remove_later(await self._renamed(folder, key, DELETED_SUFFIX))
+    async def delete_folder(self, folder: str, key: LogKey) -> None:
+        """Delete a closed log permanently; its files are removed in the background. Raises LogOfflineError."""
+        self._remove_later(await self.rename_folder(folder, key, DELETED_SUFFIX))
 
-    async def _renamed(self, folder: str, key: LogKey, suffix: str) -> str:
+    async def rename_folder(self, folder: str, key: LogKey, suffix: str) -> str:
         """Rename a closed log's folder durably to a name that no log in use has. Raises LogOfflineError."""
-        return await self._rename(folder, self._free_name(folder, key, suffix))
+        target = await self._rename(folder, self._free_name(folder, key, suffix))
+        self.failed.pop(folder, None)
+        return target
 
     async def _rename(self, folder: str, target: str) -> str:
         try:

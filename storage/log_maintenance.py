@@ -93,7 +93,15 @@ class LogMaintenance:
         except OSError as error:
             raise log.failed("maintain", error) from error
 
-    async def replace(self, old: Sequence[Segment], fresh: Segment, still_good: Callable[[], bool]) -> bool:
+    async def raise_purged_offset(self, offset: int) -> None:
+        """Note durably that tombstones and markers before `offset` will be missing, before they are."""
+        self._log.set_purged_offset(max(self._log.purged_offset, offset))
+        if self._saved is None or (self._saved.purged_offset or 0) < offset:
+            await self.checkpoint()
+
+    async def replace(
+        self, old: Sequence[Segment], fresh: Segment, still_good: Callable[[], bool], *, is_purge: bool = False
+    ) -> bool:
         """Replace old segments with a rewritten, synced segment whose name makes them void.
 
         Returns False, without a change, if `still_good` says that the log has changed since it was rewritten. Raises
@@ -117,7 +125,7 @@ class LogMaintenance:
             # There is no await from here to the swap, so no read or truncation can come between.
             log.files.name_rewritten(fresh)
             _take_times(fresh, old)
-            log.replace(old, fresh)
+            log.replace(old, fresh, is_purge=is_purge)
             await log.disk.sync_folder(log.folder)
             fresh.named = True
             await _remove_void(log)
@@ -180,6 +188,7 @@ def _facts(log: LogState) -> LogCheckpoint:
         last_append_ms=active.last_append_ms,
         created_ms=active.created_ms,
         metadata_level=log.metadata_level,
+        purged_offset=log.purged_offset,
     )
 
 

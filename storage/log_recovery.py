@@ -130,12 +130,20 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
         epochs=epochs,
         producers=producers,
         clock_ms=now_ms,
+        purged_offset=_purged_offset(saved, segments),
     )
     if saved is not None:
         state.metadata_level = max(state.metadata_level, saved.metadata_level)
     if run.dropped:
         state.roll(now_ms)
     return RecoveredLog(state, saved, run.notes)
+
+
+def _purged_offset(saved: LogCheckpoint | None, segments: Sequence[Segment]) -> int:
+    """Return the stored purged offset. Without one, everything that compaction has rewritten counts as purged."""
+    if saved is not None and saved.purged_offset is not None:
+        return saved.purged_offset
+    return max((segment.end_offset for segment in segments if segment.name.revision), default=0)
 
 
 def _check_first_segment(

@@ -53,6 +53,8 @@ class LogState:
         "metadata_level",
         "offline",
         "producers",
+        "purged_offset",
+        "purges",
         "segments",
         "sequence",
     )
@@ -70,6 +72,7 @@ class LogState:
         epochs: LeaderEpochs,
         producers: ProducerStates,
         clock_ms: int,
+        purged_offset: int = 0,
     ) -> None:
         self.disk = files.disk
         self.folder = files.folder
@@ -89,6 +92,10 @@ class LogState:
         self.log_end_offset = segments[-1].end_offset
         self.first_dirty_offset = first_dirty_offset
         """Compaction has processed everything before it."""
+        self.purged_offset = purged_offset
+        """Tombstones and transaction markers before it may have been removed, here or in the log that was copied."""
+        self.purges = 0
+        """The number of times that compaction has removed some since the log was opened."""
         self.flush_state = FlushState(files, segments, synced_offset)
         self.epochs = epochs
         self.producers = producers
@@ -288,14 +295,19 @@ class LogState:
 
     # Compaction.
 
-    def replace(self, old: Sequence[Segment], fresh: Segment) -> None:
+    def replace(self, old: Sequence[Segment], fresh: Segment, *, is_purge: bool = False) -> None:
         """Replace adjacent segments with one rewritten segment, whose name makes them void."""
+        self.purges += is_purge
         begin = self.segments.index(old[0])
         self.segments[begin : begin + len(old)] = [fresh]
         self.gaps = True
         for segment in old:
             segment.file.close()
             self.files.make_void(segment.name)
+
+    def set_purged_offset(self, offset: int) -> None:
+        """Set `purged_offset`; durable with the next checkpoint."""
+        self.purged_offset = offset
 
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""

@@ -137,6 +137,8 @@ class PartitionLog:
     def assign_leader_epoch(self, epoch: int) -> None:
         """Note that this node is the leader in `epoch` from here on, even before it appends anything (KIP-101)."""
         self._state.epochs.assign(epoch, self._state.log_end_offset)
+        # Only after an unclean election does a log lead that ends before the offset that it was copying up to.
+        self._state.set_purged_offset(min(self.purged_offset, self.log_end_offset))
 
     def active_producers(self) -> Iterator[tuple[int, ProducerEntry]]:
         """Return the known idempotent producers by their ids."""
@@ -340,17 +342,40 @@ class PartitionLog:
         """
         await self._maintenance.checkpoint()
 
+    @property
+    def purged_offset(self) -> int:
+        """Tombstones and transaction markers before this offset may have been removed, here or in the copied log.
+
+        Another replica that ends before it cannot continue from this log: it would keep deleted and aborted records.
+        """
+        return self._state.purged_offset
+
+    @property
+    def purges(self) -> int:
+        """The number of times that compaction has removed tombstones or markers since the log was opened."""
+        return self._state.purges
+
+    @property
+    def compacted_offset(self) -> int:
+        """Records before this offset may have caused the removal of older ones."""
+        return self._state.first_dirty_offset
+
+    async def raise_purged_offset(self, offset: int) -> None:
+        """Take over the purged offset of the log that is about to be copied. Raises DiskFullError, LogOfflineError."""
+        await self._maintenance.raise_purged_offset(offset)
+
     async def compact(
         self, *, high_watermark: int, now_ms: int, all_in_sync: bool = True, is_whole: bool = True
     ) -> CompactionResult:
         """Compact the log up to the last stable offset, if it is worthwhile.
 
-        all_in_sync: whether every replica is in the ISR. If not, transaction markers stay: a replica that has the
-        records of a transaction must still get its marker. is_whole: False if older records are in an object store;
-        then tombstones stay. Raises LogDamagedError, DiskFullError, LogOfflineError.
+        all_in_sync: whether every replica is in the ISR. If not, tombstones and transaction markers stay: a replica
+        that has the records must still get them. is_whole: False if older records are in an object store; then
+        tombstones stay. Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
         end_offset = self.last_stable_offset(high_watermark)
-        return await self._compactor.compact_log(end_offset, now_ms, Removable(all_in_sync, is_whole))
+        removes = Removable(markers=all_in_sync, tombstones=all_in_sync and is_whole)
+        return await self._compactor.compact_log(end_offset, now_ms, removes)
 
     async def close_log(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed

@@ -113,6 +113,13 @@ class StrayLogs:
             known[folder] = _described(folder, identity, log)
             return known[folder]
 
+    async def add_folder(self, folder: str) -> None:
+        """List a closed log that has just got the name of a stray log."""
+        async with self._looking:
+            known = await self._all_logs()
+            if stray := await self._describe_folder(folder):
+                known[folder] = stray
+
     async def copy_tail(self, topic_id: str, partition: int, offset: int, reserve_bytes: int) -> StrayLog | None:
         """Copy the batches that a truncation to `offset` would remove into a stray log, durably.
 
@@ -160,7 +167,7 @@ class StrayLogs:
         """Delete a stray log permanently and return its description. Raises NoStrayLogError, LogOfflineError."""
         async with self._looking:
             found = await self._find(folder)
-            await self._directory.delete_stray(folder, found.identity)
+            await self._directory.delete_folder(folder, LogKey(found.identity.topic_id, found.identity.partition))
             del (await self._all_logs())[folder]
             return found
 

@@ -1,10 +1,10 @@
 """Watches partitions without a leader, on the active controller: it logs what they wait for, and collects the ends of
-their logs for an unclean recovery (KIP-966).
+their logs for an election (`kraft/metadata/log_comparison`).
 """
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from uuid import UUID
 
@@ -16,11 +16,12 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
+from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.log_comparison import Comparison, LeaderlessPartition, leaderless_partitions
 from ottla.kraft.metadata.replies import LeadersElected
 from ottla.kraft.metadata.requests import ComparedLogs, LogEnd, RecoverPartitions
-from ottla.kraft.metadata.unclean_recovery import LeaderlessPartition, leaderless_partitions
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.node_log import get_logger
@@ -29,8 +30,10 @@ from ottla.storage.partition_log import PartitionLog
 
 log = get_logger("controller")
 
-PAUSE_S = 0.5
-"""The time between two searches for such partitions. Those that get a leader sooner are not logged."""
+PAUSE_S = 0.02
+"""The shortest time between two searches for such partitions: each one visits all partitions."""
+AGAIN_S = 0.5
+"""The longest time between two searches while a partition has no leader. One that gets it sooner is not logged."""
 
 
 class GetLogEnds(Struct, frozen=True):
@@ -45,10 +48,21 @@ class LogEnds(Struct, frozen=True):
 
     broker_epoch: int
     ends: Sequence[LogEnd | None]
+    damaged: Sequence[int] = ()
+    """The indexes in `ends` of the logs with known damage."""
 
 
 GET_LOG_ENDS: RpcMethod[GetLogEnds, LogEnds] = RpcMethod("LogEnds", GetLogEnds, LogEnds, TrafficClass.CONTROL)
 """Sent to the replicas of a partition without a leader."""
+
+
+class _Wait(Struct):
+    """The wait of one partition for a leader. Times are those of the event loop."""
+
+    since_s: float
+    candidate_since_s: float | None = None
+    """Since when an eligible replica has been waiting for another one."""
+    logged: tuple[str, tuple[int, ...]] | None = None
 
 
 class LeaderlessWatch:
@@ -70,7 +84,7 @@ class LeaderlessWatch:
         self._incarnation = incarnation
         self._static = static
         self._lines = RateLimitedLogger(log)
-        self._logged: dict[tuple[UUID, int], tuple[str, tuple[int, ...]]] = {}
+        self._waits: dict[tuple[UUID, int], _Wait] = {}
         self._changed = asyncio.Event()
         metadata.on_change.add(lambda _old, _new: self._changed.set())
 
@@ -78,79 +92,109 @@ class LeaderlessWatch:
         """Return the ends of this node's logs. Raises UnknownLeaderEpochError while its metadata is older than the
         caller's: it may still copy records from the last leader.
         """
-        if self._metadata.image.offset < request.metadata_offset:
-            raise UnknownLeaderEpochError(f"node {self._incarnation.node_id} has older metadata than the controller")
+        try:
+            async with asyncio.timeout(AGAIN_S):
+                await self._metadata.applied(request.metadata_offset)
+        except TimeoutError:
+            message = f"node {self._incarnation.node_id} has older metadata than the controller"
+            raise UnknownLeaderEpochError(message) from None
         logs = [self._directory.get(str(topic_id), number) for topic_id, number in request.partitions]
         return LogEnds(self._incarnation.broker_epoch, [_log_end(opened) for opened in logs])
 
     async def watch_leaderless(self) -> None:
         """Run until cancelled."""
         while True:
-            await self._changed.wait()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(AGAIN_S if self._waits else None):
+                    await self._changed.wait()
             await asyncio.sleep(PAUSE_S)
             self._changed.clear()
-            image = self._metadata.image
+            image, now_s = self._metadata.image, asyncio.get_running_loop().time()
             leaderless = leaderless_partitions(image, self._static) if self._controller.elected else []
-            keys = {(partition.topic_id, partition.number) for partition in leaderless}
-            self._logged = {key: line for key, line in self._logged.items() if key in keys}
-            ready = []
-            for partition in leaderless:
-                if elr := partition.registration.elr:
-                    self._log_wait(partition, "for one of these nodes, which have all records", elr)
-                elif not partition.recovers:
-                    self._log_wait(partition, "for an operator's unclean election: all replicas may lack records", ())
-                elif partition.down:
-                    self._log_wait(partition, "for all of these nodes, to elect the most complete log", partition.down)
-                else:
-                    ready.append(partition)
+            keys = [(partition.topic_id, partition.number) for partition in leaderless]
+            self._waits = {key: self._waits.get(key) or _Wait(now_s) for key in keys}
+            wait_ms = broker_value(config_layers(image, static=self._static), "eligible.leader.wait.ms")
+            ready = [partition for partition in leaderless if self._may_elect(partition, partition.live, wait_ms)]
             for first in range(0, len(ready), MAX_PARTITIONS_PER_STEP):
-                # Try again later, unless they have leaders by then.
-                self._changed.set()
                 with suppress(NotControllerError):
-                    await self._recover(image, ready[first : first + MAX_PARTITIONS_PER_STEP])
+                    await self._elect(image, ready[first : first + MAX_PARTITIONS_PER_STEP], wait_ms)
 
-    async def _recover(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition]) -> None:
-        """Elect leaders for the partitions whose replicas all answer. Raises NotControllerError."""
+    def _may_elect(self, partition: LeaderlessPartition, present: Collection[int], wait_ms: int) -> bool:
+        """Return whether one of the `present` candidates may be elected now. If not, log what is missing."""
+        wait, now_s = self._waits[partition.topic_id, partition.number], asyncio.get_running_loop().time()
+        absent = tuple(replica for replica in partition.candidates if replica not in present)
+        if not partition.live:
+            wait.candidate_since_s = None
+        elif wait.candidate_since_s is None:
+            wait.candidate_since_s = now_s
+        if partition.has_enough(present):
+            return True
+        if partition.comparison is Comparison.NONE:
+            self._log_wait(partition, "for an operator's unclean election: all replicas may lack records", ())
+        elif partition.comparison is Comparison.ALL:
+            self._log_wait(partition, "for all of these nodes, to elect the most complete log", absent)
+        elif not present or wait.candidate_since_s is None:
+            self._log_wait(partition, "for one of these nodes, which have all records", absent)
+        elif (now_s - wait.candidate_since_s) * 1000 < wait_ms:
+            what = f"up to {wait_ms / 1000:g} s for one of these nodes, to compare its log with a restarted replica's"
+            self._log_wait(partition, what, absent)
+        else:
+            return True
+        return False
+
+    async def _elect(self, image: MetadataImage, partitions: Sequence[LeaderlessPartition], wait_ms: int) -> None:
+        """Elect leaders for the partitions of which enough candidates answer. Raises NotControllerError."""
         request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
         async with asyncio.TaskGroup() as tasks:
             asked = {
                 node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
-                for node_id in sorted({replica for partition in partitions for replica in partition.replicas})
+                for node_id in sorted({replica for partition in partitions for replica in partition.live})
             }
         replies = {node_id: reply for node_id, task in asked.items() if (reply := task.result()) is not None}
         compared = {}
         for index, partition in enumerate(partitions):
-            if silent := tuple(replica for replica in partition.replicas if replica not in replies):
-                self._log_wait(partition, "for these nodes to report the ends of their logs", silent)
+            present = [replica for replica in partition.live if replica in replies]
+            if not self._may_elect(partition, present, wait_ms):
                 continue
-            logs = {replica: end for replica in partition.replicas if (end := replies[replica].ends[index])}
+            logs = {replica: end for replica in present if (end := replies[replica].ends[index])}
             if not logs:
-                self._log_wait(partition, "for a readable log on one of these nodes", partition.replicas)
-            compared[partition.topic, partition.number] = ComparedLogs(
-                partition.topic_id, partition.number, partition.registration.partition_epoch, logs
+                self._log_wait(partition, "for a readable log on one of these nodes", partition.candidates)
+            compared[partition.topic, partition.number] = (
+                partition,
+                ComparedLogs(
+                    partition.topic_id,
+                    partition.number,
+                    partition.registration.partition_epoch,
+                    logs,
+                    frozenset(replica for replica in present if index in replies[replica].damaged),
+                    is_unclean=partition.comparison is Comparison.ALL or not partition.has_enough(present),
+                ),
             )
         epochs = {node_id: reply.broker_epoch for node_id, reply in replies.items()}
         answer = await self._controller.submit(
-            RecoverPartitions(broker_epochs=epochs, partitions=tuple(compared.values()))
+            RecoverPartitions(broker_epochs=epochs, partitions=tuple(logs for _, logs in compared.values()))
         )
         assert isinstance(answer.reply, LeadersElected), answer.reply
         for elected in answer.reply.partitions:
-            logs = dict(compared[elected.topic, elected.partition].logs)
-            self._lines.write(
-                logging.WARNING,
-                "unclean recovery: all replicas had crashed with flush.policy=os, the most complete one leads",
-                partition=f"{elected.topic}-{elected.partition}",
-                leader=elected.leader,
-                epoch_and_end_by_node={node_id: tuple(end) for node_id, end in logs.items()},
-            )
+            self._log_election(*compared[elected.topic, elected.partition], elected.leader)
+
+    def _log_election(self, partition: LeaderlessPartition, compared: ComparedLogs, leader: int) -> None:
+        if not compared.is_unclean:
+            level, event = logging.INFO, "the logs of restarted replicas were compared, the most complete one leads"
+        elif partition.comparison is Comparison.ALL:
+            level, event = logging.WARNING, "unclean recovery: all replicas may lack records, the most complete leads"
+        else:
+            level, event = logging.WARNING, "unclean election: no other eligible replica has returned in time"
+        ends = {node_id: tuple(end) for node_id, end in compared.logs.items()}
+        self._lines.write(level, event, partition=partition.name, leader=leader, epoch_and_end_by_node=ends)
 
     def _log_wait(self, partition: LeaderlessPartition, what: str, nodes: tuple[int, ...]) -> None:
         """Log what a partition waits for, whenever that changes."""
-        key = partition.topic_id, partition.number
-        if self._logged.get(key) != (what, nodes):
-            self._logged[key] = what, nodes
-            name = f"{partition.topic}-{partition.number}"
-            self._lines.write(logging.WARNING, f"no leader: waiting {what}", partition=name, nodes=list(nodes))
+        wait = self._waits[partition.topic_id, partition.number]
+        if wait.logged != (what, nodes) and asyncio.get_running_loop().time() - wait.since_s >= AGAIN_S:
+            wait.logged = what, nodes
+            event = f"no leader: waiting {what}"
+            self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(nodes))
 
 
 def _log_end(opened: PartitionLog | None) -> LogEnd | None:

@@ -6,7 +6,8 @@ not give this broker. Only disk work happens later: creating and deleting logs.
 
 import asyncio
 import logging
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from itertools import islice
 from typing import NamedTuple
 
@@ -17,7 +18,7 @@ from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.failover.throttles import throttle
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
-from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, changed_configs
@@ -72,7 +73,9 @@ class MetadataFollower:
         self._missing: dict[TopicIdPartition, _Missing] = {}
         # Replicas whose data has not been deleted yet.
         self._leaving: dict[TopicIdPartition, _Leaving] = {}
-        self._metadata_lost = False
+        self._suspended: set[TopicIdPartition] = set()
+        self.is_metadata_lost = False
+        """Whether metadata that this node had applied is lost."""
         self._saved = True
         self._wake = asyncio.Event()
         self._lines = RateLimitedLogger(log)
@@ -93,6 +96,22 @@ class MetadataFollower:
         if self.begun:
             self.on_roles.run(self._image)
 
+    @contextmanager
+    def suspended(self, replicas: Mapping[TopicIdPartition, str]) -> Iterator[None]:
+        """Take their roles from assigned replicas, given with their topics' names, so that their logs can be replaced.
+
+        Afterwards they get the roles of the newest image, with a new log if they have none.
+        """
+        for identity, topic in replicas.items():
+            self._replicas.retire(identity)
+            self._missing[identity] = _Missing(topic, "its log was reopened", self._now_ms(), self._image.offset)
+        self._suspended.update(replicas)
+        try:
+            yield
+        finally:
+            self._suspended.difference_update(replicas)
+            self._wake.set()
+
     async def follow_metadata(self) -> None:
         """Create and delete logs as the images require, until cancelled."""
         unconfirmed = False
@@ -107,9 +126,9 @@ class MetadataFollower:
             applied = self._image.position
             await self._remove_leaving()
             # A log that is unreadable now may be readable at the next start and must not count as deleted then.
-            unknown = self._metadata_lost and self._replicas.has_unreadable_logs
+            unknown = self.is_metadata_lost and self._replicas.has_unreadable_logs
             # The next start must know of the loss, too, while a leader may lack some of this node's records.
-            unconfirmed = self._metadata_lost and self._replicas.has_unconfirmed_records
+            unconfirmed = self.is_metadata_lost and self._replicas.has_unconfirmed_records
             unknown |= unconfirmed
             async with asyncio.TaskGroup() as tasks:
                 saved = tasks.create_task(self._replicas.save_applied(None if unknown else applied))
@@ -121,13 +140,13 @@ class MetadataFollower:
         if old is EMPTY_IMAGE:
             self._leave_unassigned()
         elif not image.continues(old.position):
-            self._metadata_lost = True
+            self.is_metadata_lost = True
             self._replicas.metadata_was_lost()
         if image.term != old.term:
             # Voters that are restored from a copy lack the terms since then, which the stored position must show.
             self._wake.set()
-        if old.configs is not image.configs or old.metadata_level != image.metadata_level or old is EMPTY_IMAGE:
-            self._configure(old)
+        is_reconfigured = old.configs is not image.configs or old.metadata_level != image.metadata_level
+        reconfigured = self._configure(old) if is_reconfigured or old is EMPTY_IMAGE else []
         if old.remote_logs is not image.remote_logs:
             for topic_id, logs in image.remote_logs.items():
                 for number in logs if logs is not old.remote_logs.get(topic_id) else ():
@@ -135,6 +154,9 @@ class MetadataFollower:
         changes = local_changes(old, image, self._node_id)
         if changes:
             self._apply_changes(changes, old)
+        # After the roles: with a lower minimum, a deposed leader would commit records that only it has.
+        for partition in reconfigured:
+            partition.set_min_insync_replicas(self.min_insync_replicas(partition.topic))
         if old.brokers is not image.brokers:
             if _eligible(image) < _eligible(old):
                 self._replicas.reconsider_waiting()
@@ -144,8 +166,8 @@ class MetadataFollower:
 
     def _leave_unassigned(self) -> None:
         applied = self._replicas.applied
-        self._metadata_lost = applied is None or not self._image.continues(applied)
-        if self._metadata_lost:
+        self.is_metadata_lost = applied is None or not self._image.continues(applied)
+        if self.is_metadata_lost:
             self._replicas.metadata_was_lost()
         found = unassigned_logs(self._replicas.logs(), self._image, self._node_id, applied)
         for identity in found.removed:
@@ -193,6 +215,10 @@ class MetadataFollower:
             return False
         return self._replicas.adopt(identity, topic, self._log_config(topic))
 
+    def _must_wait(self, identity: TopicIdPartition) -> bool:
+        """Return whether a replica's log is about to be deleted or replaced."""
+        return identity in self._leaving or identity in self._suspended
+
     def _update_remote_log(self, identity: TopicIdPartition) -> None:
         if (partition := self._replicas.partitions.get(identity)) is not None:
             partition.remote = self._image.remote_log(*identity)
@@ -235,7 +261,7 @@ class MetadataFollower:
             each: found
             for each in missing
             if each in self._missing
-            and each not in self._leaving
+            and not self._must_wait(each)
             and (found := self._image.partition(*each))
             and found.leader == self._node_id
         }
@@ -252,7 +278,7 @@ class MetadataFollower:
         await self._replicas.prepare(
             (identity, each.topic, self._log_config(each.topic))
             for identity in missing
-            if (each := self._missing.get(identity)) and identity not in self._leaving
+            if (each := self._missing.get(identity)) and not self._must_wait(identity)
         )
         if not await saved:
             return []
@@ -260,19 +286,20 @@ class MetadataFollower:
         for identity in missing:
             # The metadata may have changed: use the role in the newest image, unless the log must be deleted first.
             found = self._image.partition(*identity)
-            if identity in self._leaving or identity not in self._replicas.partitions or not found:
+            if self._must_wait(identity) or identity not in self._replicas.partitions or not found:
                 continue
             each = self._missing.pop(identity)
             replica = LocalReplica(identity, each.topic, found)
             # The settings may have changed as well.
-            self._configure_replica(identity, each.topic)
+            self._replicas.partitions[identity].log.reconfigure(self._log_config(each.topic))
             self._begin_epoch(replica)
             begun.append((replica, each.cause))
         if begun:
             self.on_roles.run(self._image)
         return begun
 
-    def _configure(self, old: MetadataImage) -> None:
+    def _configure(self, old: MetadataImage) -> list[Partition]:
+        """Apply changed settings, except `min.insync.replicas`. Returns the replicas that they concern."""
         found = config_layers(self._image, node_id=self._node_id, static=self._static)
         self._replicas.set_lag_time_max(broker_value(found, "replica.lag.time.max.ms"))
         self._replicas.throttle(throttle(self._image, found, "leader"), throttle(self._image, found, "follower"))
@@ -282,14 +309,15 @@ class MetadataFollower:
         else:
             # There may be thousands of topics, and each new one may come with settings.
             topics = changed[ResourceType.TOPIC]
+        reconfigured = []
         for name in topics:
             topic = self._image.topics_by_name.get(name)
             if topic is not None:
                 for number in topic.partitions:
-                    self._configure_replica(TopicIdPartition(topic.topic_id, number), name)
-
-    def _configure_replica(self, identity: TopicIdPartition, topic: str) -> None:
-        self._replicas.configure(identity, self._log_config(topic), self.min_insync_replicas(topic))
+                    if partition := self._replicas.partitions.get(TopicIdPartition(topic.topic_id, number)):
+                        partition.log.reconfigure(self._log_config(name))
+                        reconfigured.append(partition)
+        return reconfigured
 
     def _log_config(self, topic: str) -> LogConfig:
         return self._settings.of(topic, self._image).log

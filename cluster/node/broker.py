@@ -19,6 +19,7 @@ from ottla.cluster.failover.disk_stalls import DiskStallDetector
 from ottla.cluster.failover.isr_channel import IsrChannel
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.leaderless_watch import LeaderlessWatch
+from ottla.cluster.failover.log_replacement import LogReplacement
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.failover.readiness import Readiness
@@ -291,7 +292,11 @@ class Broker:
             isr_changes=self.environment.counters.isr_changes,
             controller=IsrChannel(self.controller_client, self.incarnation, self.metadata),
         )
+        self.incarnation.lost_logs = self.replicas.find_lost_logs()
         self.follower = MetadataFollower(self.node_id, self.replicas, self.config.static, self.clock)
+        self.log_replacement = LogReplacement(
+            self.follower, self.replicas, self.metadata, self.controller_client, self.incarnation
+        )
         self.partitions = ServedPartitions(
             self.node_id, self.metadata, self.lease, self.replicas, self.follower.pending_logs, self.authorizer
         )

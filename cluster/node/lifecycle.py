@@ -40,6 +40,7 @@ class Lifecycle:
                         broker.replicas.run_replication(),
                         broker.disk_stalls.watch_syncs(),
                         broker.follower.follow_metadata(),
+                        broker.log_replacement.run_replacements(),
                         broker.coordinators.run_coordinators(),
                         broker.transaction_coordinators.run_coordinators(),
                         broker.marker_sender.send_markers(),

@@ -8,7 +8,7 @@ from uuid import UUID
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata import records
-from ottla.kraft.metadata.requests import RegisterBrokerRequest
+from ottla.kraft.metadata.requests import LostLog, RegisterBrokerRequest
 from ottla.kraft.metadata_cache import Metadata
 from ottla.storage.log_directory import LogDirectory
 
@@ -31,6 +31,8 @@ class Incarnation:
     ) -> None:
         self.node_id = config.node_id
         self.broker_epoch = -1
+        self.lost_logs: tuple[LostLog, ...] = ()
+        """The logs that lacked committed records when this process started."""
         self._config = config
         self._advertised = advertised
         self._directory = directory
@@ -83,4 +85,5 @@ class Incarnation:
             max_metadata_level=records.LATEST_METADATA_LEVEL,
             version=VERSION,
             host=self._config.broker_host,
+            lost_logs=self.lost_logs,
         )

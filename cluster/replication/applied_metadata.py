@@ -8,22 +8,24 @@ import msgspec
 
 from ottla import formats
 from ottla.kraft.metadata.image import MetadataPosition
+from ottla.node_log import get_logger
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
+
+log = get_logger("replicas")
 
 FILE = "applied-metadata"
 
 
 def read(disk: Disk) -> MetadataPosition | None:
-    """Return the position written last, or None when it is unknown. Raises UnreadableFileError."""
-    found = checkpoint.read_known(disk, FILE, formats.APPLIED_METADATA)
-    if found is None:
-        return None
+    """Return the position written last, or None when it is unknown, also because the file is damaged."""
     try:
-        return msgspec.msgpack.decode(found, type=MetadataPosition | None)
-    except msgspec.MsgspecError as error:
-        raise UnreadableFileError(f"{FILE} is damaged: {error}") from error
+        payload = checkpoint.read_known(disk, FILE, formats.APPLIED_METADATA)
+        return None if payload is None else msgspec.msgpack.decode(payload, type=MetadataPosition | None)
+    except (UnreadableFileError, msgspec.MsgspecError) as error:
+        log.warning(f"{FILE} is ignored: logs of deleted topics will be kept as stray logs", error=str(error))
+        return None
 
 
 async def write(disk: Disk, position: MetadataPosition | None, metadata_level: int) -> None:

@@ -42,6 +42,15 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     # The follower's disk is full: send no records, only the log start offset, so that it can delete old ones, too.
     waits_for_room: bool = False
     local_start_offset: int = 0
+    # `Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None: release 0.1.0.
+    purge_number: int | None = None
+
+
+class Purge(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The leader's log lacks tombstones or transaction markers before `offset`. `number` grows with each removal."""
+
+    offset: int
+    number: int
 
 
 class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -83,6 +92,7 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
     batches: whole record batches that follow the ones sent before.
     times: when the leader appended them; None if there are no batches.
     producers: producer state of records before local_start_offset, for a follower that starts there; may be empty.
+    purge: the follower cannot continue its log; it begins again with an empty one, and resubscribes.
     """
 
     subscription: int
@@ -93,6 +103,7 @@ class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
     diverged_at: tuple[int, int] | None = None
     times: AppendTimes | None = None
     producers: bytes = b""
+    purge: Purge | None = None
 
 
 class LeaderFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -118,6 +129,7 @@ class PartitionDataIn(msgspec.Struct, frozen=True, array_like=True, gc=False):
     diverged_at: tuple[int, int] | None = None
     times: AppendTimes | None = None
     producers: bytes = b""
+    purge: Purge | None = None
 
 
 encode = msgspec.msgpack.Encoder().encode

@@ -1,18 +1,101 @@
-"""Stores high watermarks in a checkpoint file, as Kafka does in replication-offset-checkpoint."""
+"""Stores high watermarks in a checkpoint file, as Kafka does in replication-offset-checkpoint.
 
+A stored offset was both committed and durable here. So a log that ends before it has lost committed records.
+"""
+
+import asyncio
+import logging
 from collections.abc import Mapping
+from uuid import UUID
 
 import msgspec
 
 from ottla import formats
+from ottla.cluster.event_loop.slices import in_slices
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.kraft.metadata.requests import LostLog
+from ottla.node_log import get_logger
 from ottla.storage import checkpoint
-from ottla.storage.disk import Disk
+from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.log_directory import LogDirectory
+
+log = get_logger("replicas")
 
 FILE = "high-watermarks"
+INTERVAL_S = 5.0
+"""Kafka's replica.high.watermark.checkpoint.interval.ms."""
 
-# (topic id as text, partition) -> offset
 HighWatermarks = dict[tuple[str, int], int]
+"""By topic id as text and partition."""
+
+
+class StoredHighWatermarks:
+    """Owns the file. partitions: the node's replicas, which change while it runs."""
+
+    def __init__(
+        self, directory: LogDirectory, incarnation: Incarnation, partitions: Mapping[TopicIdPartition, Partition]
+    ) -> None:
+        self._directory = directory
+        self._incarnation = incarnation
+        self._partitions = partitions
+        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._saving = asyncio.Lock()
+        self._stored: HighWatermarks = {}
+        try:
+            self._stored = read(directory.disk)
+        except UnreadableFileError as error:
+            log.warning("the stored high watermarks are ignored: leaders will send them again", error=str(error))
+
+    def stored_offset(self, identity: TopicIdPartition) -> int:
+        """Return the stored high watermark of a replica, or 0."""
+        return self._stored.get((str(identity.topic_id), identity.partition), 0)
+
+    def find_lost_logs(self) -> tuple[LostLog, ...]:
+        """Return the logs that lack committed records at their end, or cannot be opened. Call this at the start."""
+        lost, lines = [], RateLimitedLogger(log)
+        for (topic_id, number), committed in self._stored.items():
+            opened = self._directory.get(topic_id, number)
+            if opened is None and committed:
+                # The topic may also have been deleted just before the stop. The controller knows.
+                lost.append(LostLog(UUID(topic_id), number, is_empty=not self._directory.failed))
+            elif opened is not None and opened.log_end_offset < committed:
+                lost.append(LostLog(UUID(topic_id), number))
+                lines.write(
+                    logging.ERROR,
+                    "replica has lost committed records: it copies them from its leader",
+                    partition=opened.folder,
+                    log_end_offset=opened.log_end_offset,
+                    high_watermark=committed,
+                )
+        return tuple(lost)
+
+    async def run_checkpoints(self) -> None:
+        """Save the high watermarks periodically, until cancelled."""
+        while True:
+            await asyncio.sleep(INTERVAL_S)
+            await self.save_high_watermarks()
+
+    async def save_high_watermarks(self) -> None:
+        """Store the current high watermarks. An error is logged."""
+        async with self._saving:
+            # The evidence of a loss must stay until the registration has reported it.
+            is_reported = self._incarnation.broker_epoch >= 0
+            current = {
+                key: offset for key, offset in self._stored.items() if not is_reported or key in self._directory.logs
+            }
+            async for (topic_id, number), partition in in_slices(list(self._partitions.items())):
+                current[str(topic_id), number] = min(partition.high_watermark, partition.log.flushed_offset)
+            if current == self._stored:
+                return
+            try:
+                await write(self._directory.disk, current, self._incarnation.metadata_level)
+                self._stored = current
+            except OSError as error:
+                reason = shortage(f"write {FILE}", error) or error
+                self._lines.write(logging.WARNING, "high watermarks not saved", error=str(reason))
 
 
 def read(disk: Disk) -> HighWatermarks:

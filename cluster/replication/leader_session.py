@@ -20,6 +20,7 @@ from ottla.cluster.replication.frames import (
     WINDOW_BYTES,
     LeaderFrame,
     PartitionData,
+    Purge,
     Subscribe,
     decode_follower_frame,
     encode,
@@ -55,6 +56,8 @@ class _Subscription(msgspec.Struct, eq=False):
     next_offset: int
     granted: int
     waits_for_room: bool
+    purges: int
+    """`PartitionLog.purges` when the subscription began."""
     from_disk: LogRead | OttlaError | None = None
     sent_high_watermark: int = -1
     sent_local_start_offset: int = -1
@@ -172,12 +175,21 @@ class LeaderSession:
         if request.offset < log_.local_start_offset or beyond:
             self._answer(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
+        if request.offset < log_.purged_offset and request.purge_number not in (None, log_.purges):
+            self._answer(request, partition, purge=Purge(log_.purged_offset, log_.purges))
+            return
         self._open_subscription(request, partition, identity)
 
     def _open_subscription(self, request: Subscribe, partition: Partition, identity: TopicIdPartition) -> None:
         number = request.subscription
         subscription = _Subscription(
-            number, partition, request.leader_epoch, request.offset, request.granted, request.waits_for_room
+            number,
+            partition,
+            request.leader_epoch,
+            request.offset,
+            request.granted,
+            request.waits_for_room,
+            partition.log.purges,
         )
         subscription.wake_data = lambda: self._note_append(number)
         subscription.wake_watermark = lambda: self._mark_late(number)
@@ -265,6 +277,10 @@ class LeaderSession:
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
             self._drop(number)
             return PartitionData(number, 0, 0, error=ErrorCode.NOT_LEADER_OR_FOLLOWER)
+        if subscription.purges != partition.log.purges and subscription.next_offset < partition.log.purged_offset:
+            # The follower may have records whose tombstones are gone now. Its next subscription learns that.
+            self._drop(number)
+            return PartitionData(number, 0, 0, error=ErrorCode.OFFSET_NOT_AVAILABLE)
         batches: bytes | memoryview = b""
         times = None
         end = partition.log.log_end_offset
@@ -369,6 +385,7 @@ class LeaderSession:
         *,
         error: ErrorCode = ErrorCode.NONE,
         diverged_at: tuple[int, int] | None = None,
+        purge: Purge | None = None,
     ) -> None:
         start, producers = partition.log.local_start_offset, b""
         if error == ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -381,6 +398,7 @@ class LeaderSession:
                 error=error,
                 diverged_at=diverged_at,
                 producers=producers,
+                purge=purge,
             )
         )
         self._wake.set()

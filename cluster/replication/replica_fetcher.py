@@ -21,6 +21,7 @@ from ottla.cluster.replication.frames import (
     WINDOW_BYTES,
     FollowerFrame,
     PartitionDataIn,
+    Purge,
     ReplicaAck,
     ReplicationGrant,
     Subscribe,
@@ -69,10 +70,18 @@ class _Following(msgspec.Struct, eq=False):
     pause_s: float = RESUBSCRIBE_S
     waits_for_room: bool = False
     again: asyncio.TimerHandle | None = None
+    purge_number: int = -1
+    """As in `Subscribe`."""
 
 
-class FlushRequests(Protocol):
-    """Flushes appended records."""
+class FollowedReplicas(Protocol):
+    """The replicas of this broker, as a fetcher uses them."""
+
+    def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool) -> None:
+        """Replace a log with a new copy."""
+
+    async def save_high_watermarks(self) -> None:
+        """Store the high watermarks now."""
 
     def request_flush(self, partition: Partition) -> None:
         """Flush the partition with the next group commit."""
@@ -86,7 +95,7 @@ class ReplicaFetcher:
         network: PeerNetwork,
         peer: Peer,
         incarnation: Incarnation,
-        commits: FlushRequests,
+        replicas: FollowedReplicas,
         clock: Clock,
         rng: random.Random,
         quota: ReplicationQuota,
@@ -96,7 +105,7 @@ class ReplicaFetcher:
         self._peer = peer
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._incarnation = incarnation
-        self._request_flush = commits.request_flush
+        self._replicas = replicas
         self._now_wall_ms = clock.wall_ms
         self._rng = rng
         self._truncations = truncations
@@ -114,7 +123,7 @@ class ReplicaFetcher:
         self._wake = asyncio.Event()
         self._grants = Grants(quota, self._wake.set)
         self._wanted = asyncio.Event()
-        self._diverged: dict[int, tuple[int, int]] = {}
+        self._diverged: dict[int, tuple[int, int] | Purge] = {}
         self._cut_wanted = asyncio.Event()
 
     @property
@@ -264,6 +273,7 @@ class ReplicaFetcher:
             granted=self._grants.add_subscription(identity),
             waits_for_room=following.waits_for_room,
             local_start_offset=log_.local_start_offset,
+            purge_number=following.purge_number,
         )
 
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
@@ -282,10 +292,10 @@ class ReplicaFetcher:
                 following = self._by_number.get(data.subscription)
                 if following is None:
                     continue
-                if data.diverged_at is None:
+                if (divergence := data.diverged_at or data.purge) is None:
                     self._apply_update(following, data)
                 else:
-                    self._diverged[data.subscription] = data.diverged_at
+                    self._diverged[data.subscription] = divergence
                     self._cut_wanted.set()
             # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
             # leader reads.
@@ -318,10 +328,28 @@ class ReplicaFetcher:
             self._cut_wanted.clear()
             while self._diverged:
                 number = next(iter(self._diverged))
-                diverged_at = self._diverged.pop(number)
+                divergence = self._diverged.pop(number)
                 following = self._by_number.get(number)
-                if following is not None:
-                    await self._truncate_diverged(following, diverged_at)
+                if following is not None and isinstance(divergence, Purge):
+                    await self._begin_copy(following, divergence)
+                elif following is not None and not isinstance(divergence, Purge):
+                    await self._truncate_diverged(following, divergence)
+
+    async def _begin_copy(self, following: _Following, purge: Purge) -> None:
+        """Copy a log from its start, because the leader has removed tombstones or markers that it lacks."""
+        log_, number = following.partition.log, following.number
+        if log_.local_start_offset < log_.log_end_offset:
+            self._copy_again(following, "its leader has removed tombstones or transaction markers that it lacks")
+            return
+        with self._reporting_errors(following):
+            await log_.raise_purged_offset(purge.offset)
+            if self._by_number.get(number) is following:
+                following.purge_number = purge.number
+                self._subscribe_soon(following.partition.identity)
+
+    def _copy_again(self, following: _Following, reason: str) -> None:
+        self._replicas.copy_again(following.partition.identity, reason, may_be_in_sync=False)
+        self._begin_again_later(following, RESUBSCRIBE_MAX_S)
 
     async def _truncate_diverged(self, following: _Following, diverged_at: tuple[int, int]) -> None:
         """Truncate what the leader does not have, unless the subscription has ended by the time the offset is known."""
@@ -331,8 +359,17 @@ class ReplicaFetcher:
             known = await partition.log.plan_truncation(target)
             if self._by_number.get(number) is following:
                 await self._truncations.before_truncation(partition, target)
+            if self._by_number.get(number) is not following:
+                return
+            was_committed = target < max(partition.high_watermark, partition.log.compacted_offset)
+            if was_committed and partition.log.config.compacts:
+                self._copy_again(following, "compaction may have removed values in favour of records that are lost")
+                return
+            self._truncate(partition, target, known)
+            if was_committed:
+                # The next start must not take this truncation for a loss.
+                await self._replicas.save_high_watermarks()
             if self._by_number.get(number) is following:
-                self._truncate(partition, target, known)
                 self._subscribe_soon(partition.identity)
 
     @contextmanager
@@ -372,7 +409,7 @@ class ReplicaFetcher:
             now_ms = self._now_wall_ms()
             catches_up = partition.log.log_end_offset < data.high_watermark
             partition.append_as_follower(data.batches, data.times or AppendTimes(now_ms, now_ms))
-            self._request_flush(partition)
+            self._replicas.request_flush(partition)
             if catches_up:
                 self._grants.used(partition.identity, len(data.batches))
         partition.follower_saw(data.high_watermark, data.local_start_offset)

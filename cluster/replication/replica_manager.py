@@ -15,9 +15,10 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
-from ottla.cluster.replication import applied_metadata, high_watermarks
+from ottla.cluster.replication import applied_metadata
 from ottla.cluster.replication.damaged_replicas import DamagedReplicas
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
+from ottla.cluster.replication.high_watermarks import StoredHighWatermarks
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
@@ -35,12 +36,11 @@ from ottla.storage.group_commit import GroupCommit
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import DELETED_SUFFIX, LogDirectory, LogIdentity
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.replaced_logs import ReplacedLogs
 from ottla.storage.stray_logs import StrayLogs
 
 log = get_logger("replicas")
 
-# Kafka's replica.high.watermark.checkpoint.interval.ms.
-HIGH_WATERMARK_INTERVAL_S = 5.0
 IN_USE_MS = 60_000
 
 
@@ -66,12 +66,16 @@ class ReplicaManager:
     ) -> None:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
+        self.on_copy_needed: Callbacks[TopicIdPartition, str, bool] = Callbacks()
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
+        self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
         self._truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
         self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
-        self._high_watermarks = high_watermarks.read(directory.disk)
+        self._high_watermarks = StoredHighWatermarks(directory, incarnation, self.partitions)
+        self.save_high_watermarks = self._high_watermarks.save_high_watermarks
+        self.find_lost_logs = self._high_watermarks.find_lost_logs
         self.applied = applied_metadata.read(directory.disk)
         """The stored position up to which the metadata is applied."""
         self._network = network
@@ -107,7 +111,7 @@ class ReplicaManager:
             tasks.create_task(self.group_commit.run_syncs())
             tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._watch_lag())
-            tasks.create_task(self._keep_high_watermarks())
+            tasks.create_task(self._high_watermarks.run_checkpoints())
             tasks.create_task(self._damaged.run_repairs())
 
     async def serve_follower(self, stream: PeerStream) -> None:
@@ -229,14 +233,6 @@ class ReplicaManager:
         self.consider_leave(partition)
         self.consider_join(partition)
 
-    def configure(self, identity: TopicIdPartition, config: LogConfig, min_insync_replicas: int) -> None:
-        """Apply changed settings."""
-        partition = self.partitions.get(identity)
-        if partition is None:
-            return
-        partition.log.reconfigure(config)
-        partition.set_min_insync_replicas(min_insync_replicas)
-
     def retire(self, identity: TopicIdPartition) -> None:
         """End a replica's role at once: it is reassigned or its topic was deleted. `delete` removes its data."""
         self._unfollow(identity)
@@ -244,6 +240,14 @@ class ReplicaManager:
         if partition is not None:
             del self._by_log[partition.log]
             partition.close_replica()
+
+    def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool = True) -> None:
+        """Replace a follower's log, or one that cannot be opened, with a new copy (`failover/log_replacement`).
+
+        may_be_in_sync: False if the leader cannot have admitted this log to the ISR in its epoch. Nothing happens if no
+        other node leads the partition: the caller asks again.
+        """
+        self.on_copy_needed.run(identity, reason, may_be_in_sync)
 
     async def delete(self, leaving: Mapping[TopicIdPartition, str]) -> None:
         """Remove replicas and their data. `leaving` maps each to the reason."""
@@ -387,7 +391,7 @@ class ReplicaManager:
             partition.went_offline(error)
 
     def _add(self, identity: TopicIdPartition, topic: str, opened: PartitionLog) -> None:
-        high_watermark = self._high_watermarks.get((str(identity.topic_id), identity.partition), 0)
+        high_watermark = self._high_watermarks.stored_offset(identity)
         partition = Partition(identity, topic, opened, self.node_id, self._guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, identity))
@@ -435,25 +439,6 @@ class ReplicaManager:
         fetcher = self._following.pop(identity, None)
         if fetcher is not None:
             fetcher.unfollow(identity)
-
-    async def save_high_watermarks(self) -> None:
-        """Store the high watermarks, so that a restart does not begin at the log start offsets."""
-        known: high_watermarks.HighWatermarks = {}
-        async for identity, partition in in_slices(list(self.partitions.items())):
-            known[str(identity.topic_id), identity.partition] = partition.high_watermark
-        if known == self._high_watermarks:
-            return
-        try:
-            await high_watermarks.write(self._directory.disk, known, self._incarnation.metadata_level)
-            self._high_watermarks = known
-        except OSError as error:
-            reason = shortage("write high-watermarks", error) or error
-            self._disk_lines.write(logging.WARNING, "high watermarks not saved", error=str(reason))
-
-    async def _keep_high_watermarks(self) -> None:
-        while True:
-            await asyncio.sleep(HIGH_WATERMARK_INTERVAL_S)
-            await self.save_high_watermarks()
 
     async def _watch_lag(self) -> None:
         while True:

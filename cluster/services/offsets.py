@@ -68,11 +68,9 @@ class OffsetService:
             if spec is OffsetQuery.LATEST_TIERED:
                 remote = partition.remote
                 return OffsetFound(None, remote.end_offset - 1 if remote.chains else -1, -1, remote.last_epoch)
-            if spec is not OffsetQuery.TIMESTAMP and committed < state.epoch_start_offset:
-                raise OffsetNotAvailableError(
-                    f"node {state.node_id} has just begun to lead {partition.name} and does not know yet how much "
-                    f"of it is committed: try again"
-                )
+            is_uncertain = committed < state.epoch_start_offset
+            if is_uncertain and spec is not OffsetQuery.TIMESTAMP:
+                raise _not_known_yet(partition)
             if isolation is not Isolation.READ_UNCOMMITTED:
                 committed = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
@@ -80,6 +78,8 @@ class OffsetService:
             found = await self._search(partition, timestamp_ms if spec is OffsetQuery.TIMESTAMP else None, committed)
             # A new leader may have other records at these offsets by now.
             self._find(caller, "ListOffsets", topic, index).leader_in(epoch)
+            if is_uncertain and found is None:
+                raise _not_known_yet(partition)
         except OttlaError as error:
             return OffsetFound(error)
         return OffsetFound(None, *found) if found is not None else OffsetFound(None, leader_epoch=epoch)
@@ -98,3 +98,11 @@ class OffsetService:
                 return remote
         # The log keeps deleted records while a restore point needs them.
         return local and local._replace(offset=max(local.offset, partition.remote.start_offset))
+
+
+def _not_known_yet(partition: Partition) -> OffsetNotAvailableError:
+    """Return the error of a leader whose high watermark may be lower than that of its predecessor (KIP-207)."""
+    return OffsetNotAvailableError(
+        f"the leader of {partition.name} has just been elected and does not know yet how much of it is committed: "
+        f"try again"
+    )

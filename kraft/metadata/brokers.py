@@ -56,6 +56,7 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
     draft.emit(_record(request, draft.next_offset))
     if old is not None:
         _forget_lost(draft, old, request)
+    _forget_lost_logs(draft, request)
     return draft.result(_registered(draft, draft.next_offset))
 
 
@@ -133,6 +134,17 @@ def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerR
         for topic_id, number, partition in draft.partitions():
             if node_id in partition.elr and not _fsyncs(draft, topic_id):
                 draft.change(topic_id, number, partition, RequestedReplicas(lost=this_broker))
+
+
+def _forget_lost_logs(draft: Draft, request: RegisterBrokerRequest) -> None:
+    """Remove a broker from the ELRs of the partitions whose committed records it knows to have lost."""
+    this_broker = frozenset([request.node_id])
+    for lost in request.lost_logs:
+        partition = draft.find_partition(lost.topic_id, lost.partition)
+        if partition is not None and request.node_id in partition.elr:
+            is_emptied = lost.is_empty and len(partition.replicas) > 1
+            wanted = RequestedReplicas(emptied=this_broker) if is_emptied else RequestedReplicas(lost=this_broker)
+            draft.change(lost.topic_id, lost.partition, partition, wanted)
 
 
 def is_older_copy(old: BrokerRegistration, request: RegisterBrokerRequest) -> bool:

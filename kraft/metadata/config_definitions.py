@@ -291,6 +291,15 @@ class BrokerConfig(RemoteBrokerConfig, frozen=True, kw_only=True, rename=dotted)
     group_min_session_timeout_ms: Annotated[
         int, Meta(ge=1, le=INT32_MAX, description="The shortest session timeout that a member may request.")
     ] = 6_000
+    eligible_leader_wait_ms: Annotated[
+        int,
+        Meta(
+            ge=0,
+            le=INT64_MAX,
+            description="How long a restarted replica waits for another eligible one, to compare their logs. "
+            "Afterwards it leads through an unclean election.",
+        ),
+    ] = 30_000
     leader_imbalance_check_interval_seconds: Annotated[
         int,
         Meta(
@@ -446,6 +455,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "offsets.topic.num.partitions",
         "offsets.topic.replication.factor",
         "offsets.topic.segment.bytes",
+        "eligible.leader.wait.ms",
         "leader.imbalance.check.interval.seconds",
         "num.partitions",
         *TRANSACTION_KEYS,

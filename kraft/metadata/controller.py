@@ -17,11 +17,11 @@ from ottla.kraft.metadata import (
     configs,
     elections,
     isr_changes,
+    log_comparison,
     reassignments,
     remote_changes,
     scram_changes,
     topics,
-    unclean_recovery,
 )
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.config_engine import INT64_MAX
@@ -33,6 +33,7 @@ from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 
 _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.RegisterBrokerRequest: brokers.register,
+    q.DiscardLogs: isr_changes.discard_logs,
     q.FenceBroker: brokers.fence,
     q.SettleBroker: brokers.settle,
     q.DeleteTopics: topics.delete_topics,
@@ -44,7 +45,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.AlterPartition: isr_changes.alter_partition,
     q.ElectLeaders: elections.elect_leaders,
     q.RebalanceLeaders: elections.rebalance_leaders,
-    q.RecoverPartitions: unclean_recovery.recover_partitions,
+    q.RecoverPartitions: log_comparison.recover_partitions,
     q.MoveLeadersOff: elections.spare_brokers,
     q.AlterPartitionReassignments: reassignments.alter_reassignments,
     q.AllocateProducerIds: cluster_state.allocate_producer_ids,

@@ -281,6 +281,7 @@ class MetadataDelta:
             adding=record.adding,
             removing=record.removing,
             unclean_epoch=record.unclean_epoch,
+            elr_epochs=record.elr_epochs,
         )
 
     def _partition_change(self, record: r.PartitionChange) -> None:
@@ -416,4 +417,5 @@ def merged(old: PartitionRegistration, change: r.PartitionChange) -> PartitionRe
         adding=old.adding if change.adding is None else change.adding,
         removing=old.removing if change.removing is None else change.removing,
         unclean_epoch=old.unclean_epoch if change.unclean_epoch is None else change.unclean_epoch,
+        elr_epochs=old.elr_epochs if change.elr_epochs is None else change.elr_epochs,
     )

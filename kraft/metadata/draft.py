@@ -93,6 +93,7 @@ class Draft:
                 self.eligible,
                 topic_value(config_layers, "min.insync.replicas"),
                 topic_value(config_layers, "unclean.leader.election.enable"),
+                {node_id: broker.broker_epoch for node_id, broker in self.delta.brokers().items()},
             )
         return found
 
@@ -145,6 +146,10 @@ class Draft:
                 f"{broker.broker_epoch}: a later incarnation has replaced it"
             )
         return broker
+
+    def find_partition(self, topic_id: UUID, number: int) -> PartitionRegistration | None:
+        """Return a partition by its topic's id; None if there is none."""
+        return None if self.delta.topic_name(topic_id) is None else self.delta.partition(topic_id, number)
 
     def known_partition(self, topic: str, number: int) -> tuple[UUID, PartitionRegistration]:
         """Return a partition by its topic's name. Raises UnknownTopicError."""

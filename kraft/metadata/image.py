@@ -97,6 +97,7 @@ class PartitionRegistration(Struct, frozen=True, kw_only=True):
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
     unclean_epoch: int = 0
+    elr_epochs: tuple[tuple[int, int], ...] = ()
 
     @property
     def preferred_leader(self) -> int:
@@ -300,6 +301,7 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
                 adding=partition.adding,
                 removing=partition.removing,
                 unclean_epoch=partition.unclean_epoch,
+                elr_epochs=partition.elr_epochs,
             )
 
 

@@ -29,8 +29,8 @@ from ottla.kraft.metadata.errors import (
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.partition_change import RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import NO_LEADER, PartitionChange
-from ottla.kraft.metadata.replies import AlteredPartition, PartitionsAltered
-from ottla.kraft.metadata.requests import AlterPartition, IsrMember, IsrProposal
+from ottla.kraft.metadata.replies import AlteredPartition, LogsDiscarded, PartitionsAltered
+from ottla.kraft.metadata.requests import AlterPartition, DiscardLogs, IsrMember, IsrProposal
 
 DEFINITE_REFUSALS = frozenset([ErrorCode.INELIGIBLE_REPLICA, ErrorCode.INVALID_REQUEST])
 
@@ -47,6 +47,23 @@ def alter_partition(draft: Draft, request: AlterPartition) -> ControllerResult:
                 AlteredPartition(topic_id=proposal.topic_id, partition=proposal.partition, refusal=Refusal.of(error))
             )
     return draft.result(PartitionsAltered(partitions=tuple(altered)))
+
+
+def discard_logs(draft: Draft, request: DiscardLogs) -> ControllerResult:
+    """Stop counting on these replicas of a broker, in the partitions that another broker leads.
+
+    The leader epoch ends, or the leader would readmit the replica for the progress of its old log. Raises
+    BrokerNotRegisteredError, StaleBrokerEpochError.
+    """
+    draft.caller(request.node_id, request.broker_epoch)
+    wanted = RequestedReplicas(emptied=frozenset([request.node_id]), ends_epoch=True)
+    discarded = []
+    for topic_id, number in request.partitions:
+        partition = draft.find_partition(topic_id, number)
+        if partition and request.node_id in partition.replicas and partition.leader in draft.eligible - wanted.emptied:
+            draft.change(topic_id, number, partition, wanted)
+            discarded.append((topic_id, number))
+    return draft.result(LogsDiscarded(partitions=tuple(discarded)))
 
 
 def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition:

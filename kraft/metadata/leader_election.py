@@ -3,6 +3,9 @@
 The leader comes from the ISR; if none of its members is alive, from the eligible leader replicas (KIP-966), which
 have everything below the high watermark; and only if the operator allows it or in an unclean recovery, from any live
 replica. Such unclean elections are counted (KAFKA-4623).
+
+An eligible replica that has restarted may have lost records without knowing. Unless it is the only one, it is elected
+only after the logs were compared (log_comparison.py).
 """
 
 from collections.abc import Container
@@ -45,23 +48,29 @@ def elect(
     election: Election,
     unclean_allowed: bool,
     spared: Container[int] = (),
+    restarted: Container[int] = (),
     most_complete: int | None = None,
 ) -> Elected:
     """Choose a leader among `replicas`, in their order of preference.
 
     isr, elr: the wanted ones, without dead brokers. spared: replicas that become leader only if no other in-sync
-    replica can. most_complete: the choice of an unclean election, if the logs were compared.
+    replica can. restarted: the members of `elr` that have restarted since they were in sync. most_complete: the replica
+    with the best log, if the logs were compared.
     """
     alive = [replica for replica in replicas if replica in eligible]
     in_sync = [replica for replica in alive if replica in isr]
     in_sync = [replica for replica in in_sync if replica not in spared] or in_sync
     if in_sync:
         return Elected(_from_isr(old, in_sync, replicas[0], election), isr, elr)
-    candidate = next((replica for replica in alive if replica in elr), None)
-    if candidate is not None:
-        return Elected(candidate, (candidate,), tuple(other for other in elr if other != candidate))
-    if alive and (unclean_allowed or election is Election.UNCLEAN):
-        best = _most_complete(old, alive) if most_complete is None else most_complete
+    candidates = [replica for replica in alive if replica in elr]
+    trusted = [replica for replica in candidates if replica not in restarted or len(elr) == 1]
+    if most_complete in candidates and election is not Election.UNCLEAN:
+        trusted.append(most_complete)
+    if trusted:
+        return Elected(trusted[0], (trusted[0],), tuple(other for other in elr if other != trusted[0]))
+    # The logs of two candidates are about to be compared, which needs no unclean election.
+    if alive and (election is Election.UNCLEAN or (unclean_allowed and len(candidates) < 2)):
+        best = _most_complete(old, candidates or alive) if most_complete is None else most_complete
         return Elected(best, (best,), (), unclean=True)
     return Elected(NO_LEADER, isr, elr)
 

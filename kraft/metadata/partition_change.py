@@ -11,7 +11,7 @@ PartitionChangeBuilder; KIP-455, KIP-841, KIP-966):
   fetches); the partition epoch grows with each change.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Mapping
 from typing import Any
 from uuid import UUID
 
@@ -34,14 +34,16 @@ class Facts(Struct, frozen=True):
     eligible: Container[int]
     min_isr: int = 1
     unclean_allowed: bool = False
+    broker_epochs: Mapping[int, int] = {}
+    """Of the registered brokers, by node id."""
 
 
 class RequestedReplicas(Struct, frozen=True, kw_only=True):
     """The wanted change; None keeps a field as it is.
 
     lost: replicas whose disk lost some acknowledged records. emptied: replicas that lost all of them. spared:
-    replicas that become leader only if no other in-sync replica can. most_complete: the replica to choose in an
-    unclean election, if the logs were compared.
+    replicas that become leader only if no other in-sync replica can. most_complete: the replica with the best
+    log, if the logs were compared.
     """
 
     isr: tuple[int, ...] | None = None
@@ -53,6 +55,8 @@ class RequestedReplicas(Struct, frozen=True, kw_only=True):
     spared: frozenset[int] = NOBODY
     election: Election = Election.ONLINE
     most_complete: int | None = None
+    ends_epoch: bool = False
+    """Begin a new leader epoch even with the same leader, which then forgets how far its followers are."""
 
     @property
     def untrusted(self) -> frozenset[int]:
@@ -82,6 +86,7 @@ def partition_change(
         replicas = tuple(replica for replica in replicas if replica not in removing)
         isr = tuple(member for member in isr if member in replicas)
         adding = removing = ()
+    elr_epochs = _elr_epochs(old, facts)
     elected = elect(
         old,
         replicas=replicas,
@@ -90,6 +95,7 @@ def partition_change(
         eligible=facts.eligible,
         election=wanted.election,
         spared=wanted.spared,
+        restarted=[member for member in old.elr if elr_epochs.get(member) != facts.broker_epochs.get(member)],
         most_complete=wanted.most_complete,
         unclean_allowed=facts.unclean_allowed,
     )
@@ -99,6 +105,7 @@ def partition_change(
         "replicas": replicas,
         "isr": elected.isr,
         "elr": elr,
+        "elr_epochs": tuple((member, elr_epochs[member]) for member in elr if member in elr_epochs),
         "last_known_elr": ()
         if enough or elected.unclean
         else _last_known(old, {*elected.isr, *elr}, replicas, wanted.emptied),
@@ -107,7 +114,7 @@ def partition_change(
         "removing": removing,
     }
     dropped = any(replica not in replicas for replica in old.replicas)
-    if elected.leader != old.leader or dropped:
+    if elected.leader != old.leader or dropped or wanted.ends_epoch:
         new["leader_epoch"] = old.leader_epoch + 1
     if elected.unclean:
         new["unclean_epoch"] = old.leader_epoch + 1
@@ -148,6 +155,12 @@ def _elr(
         for replica in replicas
         if (replica in old.elr or replica in old.isr) and replica not in isr and replica not in untrusted
     )
+
+
+def _elr_epochs(old: PartitionRegistration, facts: Facts) -> dict[int, int]:
+    """Return the broker epoch in which each member of the ISR and the ELR was last in sync, where that is known."""
+    epochs = facts.broker_epochs
+    return dict(old.elr_epochs) | {member: epochs[member] for member in old.isr if member in epochs}
 
 
 def _last_known(

@@ -182,6 +182,10 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
     unclean_epoch: int = 0
+    elr_epochs: tuple[tuple[int, int], ...] = ()
+    """The node id of each ELR member, and the broker epoch in which it left the ISR. A member with another epoch has
+    restarted, and may have lost records without knowing. So does one without an entry: release 0.1.0 writes none.
+    """
 
 
 class PartitionChange(_Record, frozen=True, tag="partition_change"):
@@ -203,6 +207,7 @@ class PartitionChange(_Record, frozen=True, tag="partition_change"):
     removing: tuple[int, ...] | None = None
     unclean: bool = False
     unclean_epoch: int | None = None
+    elr_epochs: tuple[tuple[int, int], ...] | None = None
 
 
 class Config(_Record, frozen=True, tag="config"):

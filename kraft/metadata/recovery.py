@@ -9,6 +9,7 @@ import random
 from ottla.kraft.metadata import brokers
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import PartitionChange, ProducerIds, Record
 from ottla.kraft.metadata.requests import FenceBroker
 
@@ -32,6 +33,11 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
             brokers.fence(draft, FenceBroker(node_id=node_id, broker_epoch=broker.broker_epoch))
             while brokers.settle_some(draft, node_id).more:
                 pass
+    # No election waits to compare the survivor's logs with those of the lost brokers.
+    draft.change_all(
+        lambda partition: not same_host.isdisjoint({*partition.isr, *partition.elr}),
+        RequestedReplicas(lost=frozenset(image.brokers) - same_host),
+    )
     for topic_id, number, partition in list(draft.partitions()):
         draft.emit(
             PartitionChange(

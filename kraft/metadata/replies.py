@@ -202,6 +202,12 @@ class LeadersRebalanced(_Reply, frozen=True, tag="rebalanced"):
     more: bool = False
 
 
+class LogsDiscarded(_Reply, frozen=True, tag="logs_discarded"):
+    """Reply to DiscardLogs: the topic ids and numbers of the partitions that no longer count on the broker."""
+
+    partitions: tuple[tuple[UUID, int], ...] = ()
+
+
 class Restored(_Reply, frozen=True, tag="restored"):
     """Reply to RestoreMetadata. notes: how the result differs from the source. more: send the request again."""
 
@@ -225,6 +231,7 @@ Reply = (
     | ProducerIdBlock
     | MetadataLevelUpdated
     | LeadersRebalanced
+    | LogsDiscarded
     | StopChecked
     | Restored
 )

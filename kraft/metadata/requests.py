@@ -26,6 +26,15 @@ class _Request(Struct, frozen=True, kw_only=True, omit_defaults=True, tag_field=
     """The base of all requests."""
 
 
+class LostLog(Struct, frozen=True, array_like=True):
+    """A replica that lacks committed records which it once had."""
+
+    topic_id: UUID
+    partition: int
+    is_empty: bool = False
+    """It has no records at all."""
+
+
 class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     """Registers a broker process. Reply: BrokerRegistered.
 
@@ -47,6 +56,16 @@ class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
     directory_starts: int = 0
     version: str = ""
     host: str = ""
+    lost_logs: tuple[LostLog, ...] = ()
+    """The logs that were missing, unreadable or too short when this process started."""
+
+
+class DiscardLogs(_Request, frozen=True, tag="discard_logs"):
+    """Takes followers out of their ISRs and ELRs, before they copy their logs again. Reply: LogsDiscarded."""
+
+    node_id: int
+    broker_epoch: int
+    partitions: tuple[tuple[UUID, int], ...]
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
@@ -301,6 +320,10 @@ class ComparedLogs(Struct, frozen=True):
     partition: int
     partition_epoch: int
     logs: Mapping[int, LogEnd]
+    damaged: frozenset[int] = frozenset()
+    """The replicas that know of damage inside their logs."""
+    is_unclean: bool = True
+    """Whether a replica that was not compared may have more committed records."""
 
 
 class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):
@@ -363,6 +386,7 @@ class RestoreMetadata(_Request, frozen=True, tag="restore"):
 ControllerRequest = (
     RegisterBrokerRequest
     | BrokerHeartbeat
+    | DiscardLogs
     | UnregisterBrokerRequest
     | CreateTopics
     | DeleteTopics

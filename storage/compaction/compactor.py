@@ -166,12 +166,15 @@ class _Run:
         log = self._log
         known = [s for s in self._left if s.base_offset < latest.end_offset]
         last_of_producers = log.producers.last_offsets()
+        epoch_starts = frozenset(start for _, start in log.epochs.entries())
         for count in grouped([_facts(segment) for segment in known], log.config):
             group = self._left[:count]
             if count > 1 or not only_merge:
                 last_offset = group[-1].end_offset - 1
                 retention_ms = log.config.delete_retention_ms
-                rules = Rules(latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes)
+                rules = Rules(
+                    latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes, epoch_starts
+                )
                 await self._rewrite(group, rules)
             self._left = self._left[count:]
 
@@ -210,7 +213,7 @@ class _Run:
 
     async def _rewrite(self, group: Sequence[Segment], rules: Rules) -> None:
         """Replace a group with one rewritten segment, unless nothing would change."""
-        log, unchanged = self._log, 0
+        log, unchanged, purged_offset = self._log, 0, 0
         if len(group) == 1:
             with self._opened(group[0]) as source:
                 unchanged = await self._run_in_background(unchanged_bytes(source, rules))
@@ -225,8 +228,12 @@ class _Run:
                     copying = Copying(source, unchanged, rules, fresh)
                     while not await self._run_in_background(copying.part()):
                         await log.disk.write_out(fresh.file)
+                    purged_offset = max(purged_offset, copying.purged_offset)
             await log.disk.sync([fresh.file])
-            if not await self._compactor.maintenance.replace(group, fresh, self._is_valid):
+            maintenance = self._compactor.maintenance
+            if purged_offset:
+                await maintenance.raise_purged_offset(purged_offset)
+            if not await maintenance.replace(group, fresh, self._is_valid, is_purge=purged_offset > 0):
                 raise _Interrupted
         finally:
             if fresh not in log.segments:

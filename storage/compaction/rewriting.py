@@ -37,10 +37,30 @@ class Rules(NamedTuple):
     last_offset: int
     last_of_producers: Container[int]
     removes: Removable
+    epoch_starts: Container[int] = ()
+    """The first batch of each leader epoch is kept, too. A copy of the log learns from it where the epoch begins, and
+    so where an old leader must truncate.
+    """
 
     def must_keep(self, header: BatchHeader) -> bool:
         """Return whether the batch is kept even if all its records are removed."""
-        return header.last_offset == self.last_offset or header.last_offset in self.last_of_producers
+        return (
+            header.last_offset == self.last_offset
+            or header.last_offset in self.last_of_producers
+            or header.base_offset in self.epoch_starts
+        )
+
+    def may_purge(self, header: BatchHeader) -> bool:
+        """Return whether the tombstones of a batch, or its marker, may be removed now.
+
+        The horizon may come from another replica. Here, older values are gone only if this run has noted the batch.
+        """
+        return (
+            (self.removes.markers if header.is_control else self.removes.tombstones)
+            and header.has_delete_horizon
+            and self.now_ms >= header.base_timestamp
+            and header.next_offset <= self.latest.end_offset
+        )
 
     def without_records(self, header: BatchHeader, batch: bytes) -> bytes | None:
         """Return what remains of a batch whose records are all removed."""
@@ -54,7 +74,7 @@ def expire_marker(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[byte
     if not rules.removes.markers or rules.must_keep(header):
         return batch
     if header.has_delete_horizon:
-        return None if rules.now_ms >= header.base_timestamp else batch
+        return None if rules.may_purge(header) else batch
     return seal(*(yield from _with_horizon(header, bytearray(batch[HEADER_BYTES:]), rules)))
 
 
@@ -66,8 +86,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
         return batch
     packed = memoryview(batch)[HEADER_BYTES:]
     data = decompress(codec(header.compression), packed)
-    horizon = header.base_timestamp if header.has_delete_horizon else None
-    overdue = rules.removes.tombstones and horizon is not None and rules.now_ms >= horizon
+    overdue = rules.may_purge(header)
     kept, count, newest, tombstones, position = bytearray(), 0, NO_TIMESTAMP, False, 0
     supersede = rules.latest.supersede
     records = enumerate(keyed_records(header, data, honest=True), 1)
@@ -83,7 +102,7 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
             yield
     if not count:
         return rules.without_records(header, batch)
-    if horizon is None and tombstones:
+    if tombstones and not header.has_delete_horizon:
         header, kept = yield from _with_horizon(header, kept, rules)
     elif count == header.records_count:
         return batch

@@ -96,6 +96,8 @@ class Copying:
         self._unchanged = unchanged
         self._rules = rules
         self._into = into
+        self.purged_offset = 0
+        """The end of the last batch that may have lost a tombstone or a marker so far."""
 
     def part(self) -> Steps[bool]:
         """Copy until PART_BYTES more are written; returns whether everything was copied. Raises LogDamagedError,
@@ -107,6 +109,8 @@ class Copying:
             stays: bytes | None = batch.data
             if batch.position >= self._unchanged:
                 stays = yield from _rewritten(batch, self._rules)
+            if stays is not batch.data and self._rules.may_purge(batch.header):
+                self.purged_offset = batch.header.next_offset
             if stays is not None:
                 header = parse_header(stays)
                 into.append(stays, [(0, header.base_offset, header.last_offset, header.max_timestamp)])

@@ -236,7 +236,7 @@ def test_small_adjacent_segments_are_merged() -> None:
 
 def test_segments_that_shrink_are_merged_in_the_same_run() -> None:
     log = new_log(SimDisk(random.Random(0)))
-    log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=2000))
+    log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=2100))
     while len(state_of(log).segments) <= 20:
         log.append_as_leader(batch(b"x" * 200, key=b"k%d" % (log.log_end_offset % 3)), 0, NOW_MS)
     run(flush(log))
@@ -247,7 +247,7 @@ def test_segments_that_shrink_are_merged_in_the_same_run() -> None:
     merged, _ = state_of(log).segments
     assert picture(log) == before
     assert (result.segments, result.bytes_before) == (20, sum(sizes))
-    assert result.bytes_after == merged.size < 2000
+    assert result.bytes_after == merged.size < 2100
 
 
 @pytest.mark.parametrize(

@@ -317,14 +317,14 @@ def test_a_changed_min_isr_counts_at_once() -> None:
     async def work(harness: Harness) -> None:
         await harness.have()
         partition = alone(harness)
-        harness.manager.configure(T0, LogConfig(), 2)
+        harness.manager.partitions[T0].set_min_insync_replicas(2)
         append(partition)
         flush(partition)
         assert partition.high_watermark == 0
         waiting = partition.committed(partition.append_as_leader(batch(), acks_all=False, now_wall_ms=NOW_MS, now_ms=0))
         flush(partition)
         assert waiting is not None
-        harness.manager.configure(T0, LogConfig(), 1)
+        harness.manager.partitions[T0].set_min_insync_replicas(1)
         assert partition.high_watermark == 2
         assert waiting.done()
 

@@ -11,7 +11,7 @@ from ottla.cluster.peers.network import Peer, PeerStream
 from ottla.cluster.replication import frames, leader_session
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.leader_session import LeaderSession
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher, _common_end
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
@@ -47,6 +47,12 @@ class Pair:
 
     async def before_truncation(self, partition: Partition, offset: int) -> None:
         """Keep nothing: tests/simulation/lost_metadata tests stray logs."""
+
+    def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool) -> None:
+        raise AssertionError(f"{identity} would be copied again: {reason}")
+
+    async def save_high_watermarks(self) -> None:
+        """Store nothing: no node restarts here."""
 
     def request_flush(self, partition: Partition) -> None:
         flush(partition)

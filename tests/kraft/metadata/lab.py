@@ -99,6 +99,7 @@ class Lab:
         clean_shutdown: bool = True,
         incarnation: UUID | None = None,
         max_metadata_level: int = LATEST_METADATA_LEVEL,
+        lost_logs: tuple[requests.LostLog, ...] = (),
     ) -> int:
         """Register a new process of a broker. Returns its broker epoch."""
         return self.call(
@@ -116,6 +117,7 @@ class Lab:
                 clean_shutdown=clean_shutdown,
                 min_metadata_level=MIN_METADATA_LEVEL,
                 max_metadata_level=max_metadata_level,
+                lost_logs=lost_logs,
             ),
             replies.BrokerRegistered,
         ).broker_epoch
@@ -204,6 +206,16 @@ class Lab:
             replies.PartitionsAltered,
         )
         return reply.partitions[0]
+
+    def compare_logs(
+        self, topic: str, logs: Mapping[int, requests.LogEnd], damaged: Collection[int] = ()
+    ) -> PartitionRegistration:
+        """Elect one of these eligible replicas of partition 0 by their logs. Returns the partition's new state."""
+        topic_id, epoch = self.image.topics_by_name[topic].topic_id, self.partition(topic).partition_epoch
+        compared = requests.ComparedLogs(topic_id, 0, epoch, logs, frozenset(damaged), is_unclean=len(logs) < 2)
+        epochs = {node_id: self.epoch(node_id) for node_id in logs}
+        self.call(requests.RecoverPartitions(broker_epochs=epochs, partitions=(compared,)), replies.LeadersElected)
+        return self.partition(topic)
 
     def configure(
         self, resource: records.ConfigResource, values: Mapping[str, str] | None = None, unset: tuple[str, ...] = ()

@@ -19,6 +19,7 @@ from ottla.kraft.metadata.requests import (
     CreateTopics,
     ElectLeaders,
     FenceBroker,
+    LogEnd,
     NewTopic,
     RegisterBrokerRequest,
 )
@@ -372,4 +373,6 @@ def test_the_whole_cluster_can_be_stopped_and_started() -> None:
     lab.start(1)
     assert lab.partition("t").leader == -1, "1 stopped while 2 and 3 could commit without it"
     lab.start(2)
-    assert lab.partition("t").leader == 2
+    lab.start(3)
+    assert lab.partition("t").leader == -1, "both have restarted, so their logs are compared first"
+    assert lab.compare_logs("t", {2: LogEnd(0, 5), 3: LogEnd(0, 5)}).leader == 2

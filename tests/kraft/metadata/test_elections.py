@@ -195,7 +195,7 @@ def test_an_unclean_recovery_uses_only_logs_that_cannot_have_changed(since: str)
     for node_id in (1, 2):
         lab.register(node_id, clean_shutdown=False)
         lab.heartbeat(node_id)
-    logs = {1: LogEnd(epoch=3, offset=10), 2: LogEnd(epoch=2, offset=50)}
+    logs = {1: LogEnd(epoch=1, offset=10), 2: LogEnd(epoch=0, offset=50)}
     request = RecoverPartitions(
         broker_epochs={node_id: broker.broker_epoch for node_id, broker in lab.image.brokers.items()},
         partitions=(ComparedLogs(lab.image.topics_by_name["t"].topic_id, 0, lab.partition("t").partition_epoch, logs),),

@@ -51,6 +51,8 @@ VALUES = {
     bool: st.booleans(),
     UUID: st.uuids(),
     tuple[int, ...]: sets,
+    tuple[tuple[int, int], ...]: st.lists(st.tuples(ids, ids), max_size=2).map(tuple),
+    tuple[tuple[int, int], ...] | None: st.none() | st.lists(st.tuples(ids, ids), max_size=2).map(tuple),
     dict[str, r.BrokerEndpoint]: st.dictionaries(
         st.text(max_size=5), st.builds(r.BrokerEndpoint, st.text(max_size=9), st.integers(0, 65535))
     ),

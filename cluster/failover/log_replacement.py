@@ -1,0 +1,138 @@
+"""Replaces a follower's log with a new copy of its leader's, when it cannot be continued or repaired.
+
+1. The replica gives up its role, so that it acknowledges nothing more.
+2. The controller takes it out of the ISR and the ELR: a partial copy must not be elected.
+3. The log is renamed, and the replica follows with an empty one.
+4. The old log is deleted once the new one is in the ISR. After an unclean election it becomes a stray log instead.
+"""
+
+import asyncio
+import logging
+from collections.abc import Collection
+from itertools import islice
+from typing import NamedTuple
+
+from ottla.cluster.failover.controller_client import ControllerClient
+from ottla.cluster.failover.metadata_follower import MAX_PARTITIONS_PER_STEP, MetadataFollower
+from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
+from ottla.cluster.peers.incarnation import Incarnation
+from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.records import NO_LEADER
+from ottla.kraft.metadata.replies import LogsDiscarded
+from ottla.kraft.metadata.requests import DiscardLogs
+from ottla.kraft.metadata_cache import MetadataCache
+from ottla.node_log import get_logger
+from ottla.storage.log_directory import LogIdentity
+from ottla.storage.replaced_logs import ReplacedLog
+
+log = get_logger("replicas")
+
+CONTROLLER_TIMEOUT_S = 2.0
+RETRY_S = 1.0
+
+
+class _Request(NamedTuple):
+    """The arguments of `ReplicaManager.copy_again`."""
+
+    reason: str
+    may_be_in_sync: bool
+
+
+class LogReplacement:
+    """Replaces logs on request, and removes the old ones."""
+
+    def __init__(
+        self,
+        follower: MetadataFollower,
+        replicas: ReplicaManager,
+        metadata: MetadataCache,
+        controller: ControllerClient,
+        incarnation: Incarnation,
+    ) -> None:
+        self._follower = follower
+        self._old_logs = replicas.replaced_logs
+        self._metadata = metadata
+        self._controller = controller
+        self._incarnation = incarnation
+        self._requests: dict[TopicIdPartition, _Request] = {}
+        self._once_assigned: set[ReplacedLog] = set()
+        self._lines = RateLimitedLogger(log)
+        self._wake = asyncio.Event()
+        replicas.on_copy_needed.add(self._add_request)
+        follower.on_roles.add(self._roles_changed)
+
+    def _add_request(self, identity: TopicIdPartition, reason: str, may_be_in_sync: bool) -> None:
+        self._requests[identity] = _Request(reason, may_be_in_sync)
+        self._wake.set()
+
+    def _roles_changed(self, _image: MetadataImage) -> None:
+        if self._old_logs.logs:
+            self._wake.set()
+
+    async def run_replacements(self) -> None:
+        """Run until cancelled."""
+        while await self._wake.wait():
+            self._wake.clear()
+            try:
+                while self._requests:
+                    await self._replace(dict(islice(self._requests.items(), MAX_PARTITIONS_PER_STEP)))
+                for old in list(self._old_logs.logs.values()):
+                    await self._remove_if_obsolete(old)
+            except OttlaError as error:
+                self._lines.write(logging.WARNING, "a log cannot be replaced yet", error=str(error))
+                await asyncio.sleep(RETRY_S)
+                self._wake.set()
+
+    async def _replace(self, requests: dict[TopicIdPartition, _Request]) -> None:
+        """Raises OttlaError. The replicas then continue with the logs that they have."""
+        image, node_id = self._metadata.image, self._incarnation.node_id
+        topics, epochs, counted_on = {}, {}, set()
+        for identity, request in requests.items():
+            del self._requests[identity]
+            partition = image.partition(*identity)
+            if partition and node_id in partition.replicas and partition.leader not in (NO_LEADER, node_id):
+                topics[identity], epochs[identity] = image.topics_by_id[identity.topic_id].name, partition.leader_epoch
+                if request.may_be_in_sync or node_id in partition.isr or node_id in partition.elr:
+                    counted_on.add(identity)
+        with self._follower.suspended(topics):
+            refused = counted_on - await self._discard(counted_on)
+            for identity, topic in topics.items():
+                if identity not in refused:
+                    log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
+                    await self._old_logs.replace_log(log_identity, epochs[identity])
+                    self._lines.write(
+                        logging.WARNING,
+                        "replica is copied again; its old log stays until the new one is in sync",
+                        partition=log_identity.folder,
+                        reason=requests[identity].reason,
+                    )
+
+    async def _discard(self, replicas: Collection[TopicIdPartition]) -> set[TopicIdPartition]:
+        """Return the replicas that the controller has taken out of the ISR and the ELR. Raises OttlaError."""
+        if not replicas:
+            return set()
+        node = self._incarnation
+        request = DiscardLogs(node_id=node.node_id, broker_epoch=node.broker_epoch, partitions=tuple(sorted(replicas)))
+        reply = await self._controller.call(request, CONTROLLER_TIMEOUT_S)
+        assert isinstance(reply, LogsDiscarded), reply
+        return {TopicIdPartition(*partition) for partition in reply.partitions}
+
+    async def _remove_if_obsolete(self, old: ReplacedLog) -> None:
+        """Delete an old log, or keep it as a stray log if the leader may lack its records. Raises OttlaError."""
+        partition = self._metadata.image.partition(old.topic_id, old.partition)
+        if partition is None or self._incarnation.node_id not in partition.replicas:
+            is_needed = self._follower.is_metadata_lost or old not in self._once_assigned
+        elif self._incarnation.node_id in partition.isr:
+            is_needed = partition.unclean_epoch > old.leader_epoch
+        else:
+            self._once_assigned.add(old)
+            return
+        if is_needed:
+            folder = await self._old_logs.keep_as_stray(old)
+            log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
+        else:
+            await self._old_logs.delete_old(old)
+        self._once_assigned.discard(old)
