@@ -7,7 +7,7 @@ order afterwards, and one fsync serves all steps made in the meantime.
 
 import asyncio
 from collections import deque
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Container, Sequence
 from contextlib import suppress
 from random import Random
 from typing import Protocol
@@ -108,6 +108,7 @@ class RaftDriver:
         self._proposals = Proposals()
         self._reads = PendingReads()
         self._give_up_at_ms: int | None = None
+        self._avoided: Container[int] = ()
         self._bytes_since_snapshot = 0
         self._membership: Membership | None = None
         self.dropped_messages = 0
@@ -207,15 +208,25 @@ class RaftDriver:
                 self._node.transfer_leadership(self._furthest_voter(), self._now_ms())
             self._wake.set()
 
+    def avoid_as_leaders(self, node_ids: Container[int]) -> None:
+        """Let a transfer of leadership without a target choose these voters only if no other one answers."""
+        self._avoided = node_ids
+
     def _furthest_voter(self) -> int:
         status = self._node.status()
         voters = {member.node_id for member in status.members if member.voter}
+        answered_since_ms = self._now_ms() - self._config.election_timeout_ms
         reached = [
-            (follower.match_index, follower.last_contact_ms, follower.node_id)
+            (
+                follower.node_id not in self._avoided and follower.last_contact_ms >= answered_since_ms,
+                follower.match_index,
+                follower.last_contact_ms,
+                follower.node_id,
+            )
             for follower in status.followers
             if follower.node_id in voters
         ]
-        return max(reached)[2] if reached else status.node_id
+        return max(reached)[-1] if reached else status.node_id
 
     def stop(self) -> None:
         """End `run_raft` after the writes that are already queued."""

@@ -19,9 +19,11 @@ from ottla.clock import Clock
 from ottla.errors import OttlaError
 from ottla.histogram import Durations
 from ottla.kraft.driver import RaftDriver
+from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.brokers import is_older_copy
 from ottla.kraft.metadata.controller import Controller
+from ottla.kraft.metadata.degradation import Health, Reason
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.draft import ControllerResult
 from ottla.kraft.metadata.errors import NotControllerError, Refusal
@@ -50,7 +52,6 @@ from ottla.kraft.metadata.safe_stop import NO_STOP_FACTS, StopFacts
 from ottla.kraft.metadata.soft_state.broker_clocks import BrokerClocks
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
-from ottla.kraft.metadata.soft_state.broker_room import FullBrokers
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.raft.errors import NotLeaderError
 from ottla.kraft.raft.ready import LeadershipFact, Role
@@ -113,6 +114,7 @@ class _PendingRequest(NamedTuple):
     brokers_applied: int
     voters: Collection[int]
     stop: StopFacts
+    health: Health
 
     def decide(self) -> ControllerResult:
         """Have the controller handle the request. Raises MetadataError."""
@@ -123,6 +125,7 @@ class _PendingRequest(NamedTuple):
             brokers_applied=self.brokers_applied,
             voters=self.voters,
             stop=self.stop,
+            health=self.health,
         )
 
 
@@ -144,6 +147,7 @@ class QuorumController:
         self,
         controller: Controller,
         leases: BrokerLeases,
+        health: HealthWatch,
         metadata: MetadataCache,
         driver: RaftDriver,
         peers: Peers,
@@ -178,7 +182,7 @@ class QuorumController:
         # Partition changes of these brokers that are proposed and may not be committed yet.
         self._settling: deque[_Proposed] = deque()
         self._presence = BrokerPresence()
-        self._room = FullBrokers()
+        self._health = health
         self._clocks = BrokerClocks()
         self._elected = asyncio.Event()
         self._wake = asyncio.Event()
@@ -266,6 +270,7 @@ class QuorumController:
             raise NotControllerError("leadership was lost before the take-over")
         self._pending = self._metadata.image
         self._leases.take_over(self._metadata.image, self._now_ms(), self._suspects)
+        self._health.take_over()
         # The previous controller may not have finished the partition changes of these brokers.
         self._unsettled = set(self._metadata.image.brokers)
         self._settling.clear()
@@ -288,11 +293,11 @@ class QuorumController:
                 await self._settle_some(SettleBroker(node_id=min(self._unsettled)))
                 continue
             await self._settling_applied()
-            await self._spare_the_full()
+            await self._replace_degraded_leaders()
             interval_s = self._controller.rebalance_interval_s(self._metadata.image)
             if loop.time() >= rebalanced_s + interval_s:
                 settled = self._presence.settled(self._now_ms(), int(interval_s * 1000))
-                fit = tuple(each for each in settled if each not in self._room.full)
+                fit = tuple(sorted(set(settled) - self._health.health.affected()))
                 await self._handle(RebalanceLeaders(brokers=fit))
                 rebalanced_s = loop.time()
             deadline_ms = self._leases.next_deadline()
@@ -339,13 +344,12 @@ class QuorumController:
             await self._fence(broker, cause)
             self._leases.forget(node_id)
 
-    async def _spare_the_full(self) -> None:
-        """Move leaderships away from brokers that cannot accept records, where another replica can lead."""
-        full = self._room.must_move(self._metadata.image)
-        if full:
-            answer = await self._handle(MoveLeadersOff(brokers=full))
+    async def _replace_degraded_leaders(self) -> None:
+        if self._health.must_move_leaders(self._metadata.image):
+            answer = await self._handle(MoveLeadersOff())
             if isinstance(answer.reply, LeadersRebalanced) and answer.reply.moved:
-                log.warning("leaderships move: disk full", brokers=list(full), moved=answer.reply.moved)
+                log.warning("leaderships move off degraded brokers", moved=answer.reply.moved)
+                self._wake.set()
 
     async def _fence_former_self(self, request: RegisterBrokerRequest) -> None:
         """Fence the previous process of a restarted broker: the new one holds the lock of the data directory, so the
@@ -396,7 +400,7 @@ class QuorumController:
         if isinstance(request, BrokerHeartbeat):
             stops = request.asks_to_stop or request.wants_shutdown
             self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset, stops=stops)
-            if self._room.record_disk_state(request.node_id, full=request.full):
+            if self._health.record_heartbeat(request, pending, self._leases.stopping):
                 self._wake.set()
             if result.records:
                 self._unsettled.add(request.node_id)
@@ -431,6 +435,7 @@ class QuorumController:
             self._leases.lowest_offset(self._pending),
             self._voters(),
             self._stop_facts(request),
+            self._health.health,
         )
 
     def _stop_facts(self, request: Request) -> StopFacts:
@@ -458,7 +463,8 @@ class QuorumController:
             median_ms=found.median_ms,
             clocks_off_ms=found.off_ms,
             alone=found.alone,
-            full=tuple(sorted(self._room.full)),
+            full=tuple(sorted(self._health.health.brokers([Reason.DISK_FULL]))),
+            health=self._health.health,
         )
 
     def _propose(self, base: MetadataImage, batch: Sequence[Record], offset: int) -> _Proposed:

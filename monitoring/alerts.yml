@@ -78,6 +78,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
 
+      - alert: OttlaBrokerIsDegraded
+        expr: max by (broker, reason) (ottla_broker_degraded) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.broker }} is degraded ({{ $labels.reason }}): other nodes take over where they can"
+
       - alert: OttlaClockIsWrong
         expr: ottla_clock_offset_seconds != 0
         for: 1m

@@ -40,6 +40,7 @@ class GroupCommit:
         """The number of syncs so far."""
         self.syncing_logs = 0
         """The number of logs in the sync that is in progress."""
+        self.last_sync_ms = 0.0
 
     def request(self, log: PartitionLog) -> None:
         """Request a sync of a log. Does nothing if the log has flush="os" or is offline."""
@@ -71,13 +72,17 @@ class GroupCommit:
 
     async def run_syncs(self) -> None:
         """Sync until cancelled. Disk errors fence logs and do not end the task."""
+        loop = asyncio.get_running_loop()
         while True:
             await self._work.wait()
             self._work.clear()
             running, self.next_round = self.next_round, SyncRound()
             tickets = self._begin_flushes()
             self.syncing_logs = len(tickets)
+            began_s = loop.time()
             await self._commit(tickets)
+            if tickets:
+                self.last_sync_ms = 1000 * (loop.time() - began_s)
             running.ended_ns = perf_counter_ns()
             self.syncing_logs = 0
 

@@ -17,7 +17,7 @@ from typing import TypeVar
 from ottla.concurrency import run_uncancelled
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
-from ottla.storage.disk import NO_DESCRIPTORS, DiskFile, DiskLock
+from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.file_removal import remove_path
 from ottla.storage.file_sync import have_syncfs, sync_data, sync_file_system, sync_path, write_data
@@ -192,6 +192,7 @@ class RealDisk:
         self._names_synced: dict[str, int] = {}
         self._temporary = count()
         self._syncfs = have_syncfs()
+        self._syncfs_error: OSError | None = None
 
     def close_disk(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
@@ -296,7 +297,7 @@ class RealDisk:
 
     async def _sync_all(self, fds: Sequence[int], folders: Sequence[str]) -> None:
         if len(fds) + len(folders) >= SYNCFS_FROM_FILES and self._syncfs:
-            await self._sync_threads.run_jobs([partial(sync_file_system, self._root_fd)])
+            await self._sync_file_system()
             return
         await self._sync_threads.run_jobs([partial(sync_data, fd) for fd in fds])
         if not folders:
@@ -307,7 +308,18 @@ class RealDisk:
             if error.errno not in NO_DESCRIPTORS or not self._syncfs:
                 raise
             # Syncing a folder needs a new descriptor, but the root is already open.
+            await self._sync_file_system()
+
+    async def _sync_file_system(self) -> None:
+        """Linux reports a write error to only one call, maybe not that of the file's owner. So all later ones fail."""
+        try:
             await self._sync_threads.run_jobs([partial(sync_file_system, self._root_fd)])
+        except OSError as error:
+            if error.errno not in DISK_FULL_ERRNOS:
+                self._syncfs_error = error
+            raise
+        if self._syncfs_error is not None:
+            raise OSError(self._syncfs_error.errno, self._syncfs_error.strerror, "an earlier syncfs")
 
     async def work(self, job: Callable[[], T]) -> T:
         """Run long work in a thread."""

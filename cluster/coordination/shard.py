@@ -30,7 +30,8 @@ from ottla.cluster.coordination.state_machine import (
 from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.replication.partition import Appended, Partition
+from ottla.cluster.replication.log_results import Appended
+from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
 from ottla.node_log import get_logger

@@ -6,6 +6,7 @@ import msgspec
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, TopicImage
 from ottla.kraft.metadata_cache import Metadata
 
@@ -39,6 +40,11 @@ class AdvertisedMetadata:
     def full(self) -> Collection[int]:
         """Return the brokers whose disks are too full for new records."""
         return self._lease.full_brokers
+
+    @property
+    def degradations(self) -> list[Degradation]:
+        """Return the faults of live brokers, other than full disks."""
+        return [fault for fault in self._lease.health.degradations if fault.reason is not Reason.DISK_FULL]
 
     @property
     def image(self) -> MetadataImage:

@@ -15,6 +15,7 @@ from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.degradation import HEALTHY, Health, Measurements
 from ottla.kraft.metadata.replies import BrokerRegistered, HeartbeatReply
 from ottla.kraft.metadata.requests import BrokerHeartbeat, ReadIndex
 from ottla.kraft.metadata_cache import Metadata
@@ -93,6 +94,12 @@ class BrokerLease:
         self._asking: dict[asyncio.Task[None], None] = {}
         self.full_brokers: Collection[int] = ()
         """The brokers whose disks are full, as of the controller's last answer."""
+        self.health = HEALTHY
+        """The degraded brokers, as of the controller's last answer."""
+        self.on_health: Callbacks[Health] = Callbacks()
+        """Runs when `health` has changed."""
+        self.measure: Callable[[], Measurements] = Measurements
+        """Returns the measurements for a heartbeat."""
         self.registered = asyncio.Event()
         self.unfenced = asyncio.Event()
         self.may_stop = asyncio.Event()
@@ -309,6 +316,7 @@ class BrokerLease:
             full=self.is_disk_full,
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,
+            measurements=self.measure(),
         )
         asked_ms = self._now_ms()
         try:
@@ -353,6 +361,9 @@ class BrokerLease:
         self._fenced = reply.fenced
         self._reckon_service()
         self.full_brokers = reply.full
+        if reply.health != self.health:
+            self.health = reply.health
+            self.on_health.run(reply.health)
         if reply.fenced:
             self.unfenced.clear()
         else:

@@ -6,6 +6,7 @@ Such a node still sends heartbeats, so the controller would keep it as a leader,
 import asyncio
 
 from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.failover.health_monitor import HealthMonitor
 from ottla.kraft.driver import RaftDriver
 from ottla.node_log import get_logger
 from ottla.storage.group_commit import GroupCommit
@@ -16,6 +17,8 @@ CHECK_S = 1.0
 STALL_S = 10.0
 STALL_PER_LOG_S = 0.01
 """A working disk needs longer for a sync that covers many logs."""
+SYNCS_PER_WRITE = 4
+"""One write may need several syncs in a row, of files and of folders. A disk that completes each is only slow."""
 
 
 class _SyncTimer:
@@ -35,7 +38,8 @@ class _SyncTimer:
 class DiskStallDetector:
     """Watches the syncs of the metadata log and of the partition logs."""
 
-    def __init__(self, driver: RaftDriver, commit: GroupCommit, lease: BrokerLease) -> None:
+    def __init__(self, driver: RaftDriver, commit: GroupCommit, lease: BrokerLease, monitor: HealthMonitor) -> None:
+        self._monitor = monitor
         self._driver = driver
         self._commit = commit
         self._lease = lease
@@ -47,13 +51,15 @@ class DiskStallDetector:
             await asyncio.sleep(CHECK_S)
             logs = self._commit.syncing_logs
             partitions_s = partitions.elapsed_s(self._commit.syncs if logs else None) - logs * STALL_PER_LOG_S
-            is_stalled = max(partitions_s, metadata.elapsed_s(self._driver.write_in_progress)) >= STALL_S
+            sync_s = self._monitor.last_sync_s(within_s=STALL_S)
+            limit_s = STALL_S + (SYNCS_PER_WRITE * sync_s if sync_s < STALL_S else 0)
+            is_stalled = max(partitions_s, metadata.elapsed_s(self._driver.write_in_progress)) >= limit_s
             if is_stalled:
                 self._driver.give_up_leadership()
             if is_stalled == self._lease.is_disk_stalled:
                 continue
             if is_stalled:
-                log.error("asking to be fenced: the disk does not complete a sync; check it", after_s=STALL_S)
+                log.error("asking to be fenced: the disk does not complete a sync; check it", after_s=int(limit_s))
             else:
                 log.info("the disk completes syncs again")
             self._lease.disk_stalled(is_stalled)

@@ -81,6 +81,17 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
         "How far this node's clock is ahead of the other nodes' clocks; 0 within a minute.",
         facts.clock_off_s,
     )
+    yield Family(
+        "ottla_broker_degraded",
+        MetricKind.GAUGE,
+        "1 for each broker of the cluster and each reason for which it is degraded. A link counts for both ends.",
+        [
+            Sample(labels(broker=node_id, reason=reason), 1)
+            for node_id, reason in sorted(
+                {(end, fault.reason.value) for fault in facts.degradations for end in fault.nodes}
+            )
+        ],
+    )
     yield _gauge("ottla_disk_free_bytes", "Free space on the data directory's disk.", facts.disk_free_bytes)
     yield _gauge("ottla_disk_size_bytes", "Size of the data directory's disk.", facts.disk_total_bytes)
     count, size_bytes = facts.stray_logs

@@ -7,6 +7,7 @@ from ottla.cluster.counters import AuditCounters, IsrChanges, TlsCounters, Topic
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.process import ProcessFacts
 from ottla.histogram import Durations
+from ottla.kraft.metadata.degradation import Degradation
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.raft.status import RaftStatus
 
@@ -113,3 +114,5 @@ class NodeSnapshot(NamedTuple):
     hot_keys: int = 0
     transactions: TransactionCounts = TransactionCounts()
     backup: BackupFacts = BackupFacts()
+    degradations: Sequence[Degradation] = ()
+    """Of all brokers."""

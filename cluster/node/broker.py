@@ -16,6 +16,7 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.failover.disk_stalls import DiskStallDetector
+from ottla.cluster.failover.health_monitor import HealthMonitor
 from ottla.cluster.failover.isr_channel import IsrChannel
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.leaderless_watch import LeaderlessWatch
@@ -84,6 +85,7 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
+from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.requests import Bootstrap
@@ -225,9 +227,11 @@ class Broker:
     def _make_controller(self) -> None:
         """Create this node's controller, and the client of the active controller."""
         config, environment = self.config, self.environment
+        self.health_watch = HealthWatch(self.driver, self.clock, config.static, config.broker_heartbeat_interval_ms)
         self.controller = QuorumController(
             Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
             BrokerLeases(config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node),
+            self.health_watch,
             self.metadata,
             self.driver,
             self.links,
@@ -301,7 +305,11 @@ class Broker:
             self.node_id, self.metadata, self.lease, self.replicas, self.follower.pending_logs, self.authorizer
         )
         self.readiness = Readiness(self.lease, self.driver, self.replicas, self.controller_location, self.metadata)
-        self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease)
+        disk, network = self.environment.disk, self.environment.network
+        self.health_monitor = HealthMonitor(
+            disk, network, self.addresses, self.metadata, self.driver, self.replicas, self.lease, self.clock
+        )
+        self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)
         self.housekeeping = Housekeeping(
             self.replicas,
             self.clock,
@@ -466,4 +474,8 @@ class Broker:
         self.lease.on_service.add(self.deliveries.service_changed)
         self.driver.on_shortage.add(self.lease.cannot_follow)
         self.replicas.on_log_lost.add(self.lease.give_up)
-        self.replicas.on_disk_full.add(self.lease.disk_full)
+        self.replicas.disk_guard.on_change.add(self.lease.disk_full)
+        self.lease.measure = self.health_monitor.measurements
+        self.lease.on_health.add(self.replicas.health_changed)
+        self.lease.on_health.add(lambda health: self.driver.avoid_as_leaders(health.affected()))
+        self.health_watch.last_announced = lambda: self.lease.health

@@ -39,6 +39,7 @@ class Lifecycle:
                         broker.directory.run_removals(),
                         broker.replicas.run_replication(),
                         broker.disk_stalls.watch_syncs(),
+                        broker.health_monitor.run_measurements(),
                         broker.follower.follow_metadata(),
                         broker.log_replacement.run_replacements(),
                         broker.coordinators.run_coordinators(),

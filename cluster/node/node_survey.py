@@ -100,6 +100,7 @@ class NodeSurvey:
             self._counters.consumers.hot_keys,
             await self._transactions(),
             await self._backup(),
+            degradations=broker.lease.health.degradations if broker.lease.holds else (),
         )
 
     async def _backup(self) -> BackupFacts:

@@ -2,11 +2,13 @@
 
 A node that cannot write its metadata log takes no part in the cluster and cannot even report that its disk is full.
 While less than a reserve is free, neither producers nor replication can append to partitions. Reads continue, and
-appends resume as soon as space is free.
+appends resume as soon as space is free. Transactions may use half of the reserve to end: an open one keeps records from
+being uploaded or compacted, so the disk could not free itself.
 """
 
 import asyncio
 import logging
+from collections.abc import Hashable
 
 from ottla.callbacks import Callbacks
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
@@ -35,10 +37,33 @@ class DiskGuard:
         self._reserve_bytes = reserve_bytes
         self._lines = RateLimitedLogger(log, LASTING_S)
         self.full = False
+        self._free_bytes = reserve_bytes
+        """As of the last check, less what was written since."""
+        self._written_bytes = 0
+        self._written_logs: set[Hashable] = set()
 
-    def require_room(self, what: str) -> None:
-        """Raise DiskFullError (retriable) while free space is below the reserve."""
-        if self.full:
+    def has_room(self, *, ends_transaction: bool) -> bool:
+        """Return whether a log may grow."""
+        return not self.full or (ends_transaction and self._free_bytes >= self._reserve_bytes // 2)
+
+    def note_write(self, partition: Hashable, size_bytes: int) -> None:
+        """Count an append. A fast writer would use up the reserve between two periodic checks."""
+        self._written_bytes += size_bytes
+        self._written_logs.add(partition)
+        self._free_bytes -= size_bytes
+        if self._free_bytes < self._reserve_bytes and not self.full:
+            self.check_free_space()
+
+    def take_writes(self) -> tuple[int, int]:
+        """Return how many bytes were appended since the last call, and to how many logs."""
+        writes = self._written_bytes, len(self._written_logs)
+        self._written_bytes = 0
+        self._written_logs.clear()
+        return writes
+
+    def require_room(self, what: str, *, ends_transaction: bool = False) -> None:
+        """Raise DiskFullError (retriable) unless a log may grow."""
+        if not self.has_room(ends_transaction=ends_transaction):
             raise DiskFullError(
                 f"{what} accepts no records: less than {self._reserve_bytes >> 10} KiB are free on this node's disk; "
                 f"free some space (shorter retention, fewer files) and appends resume"
@@ -46,6 +71,7 @@ class DiskGuard:
 
     def found_full(self) -> None:
         """Record that an append failed on a full disk. Appends are refused until a check finds free space."""
+        self._free_bytes = 0
         self._now(full=True)
 
     def check_free_space(self) -> float:
@@ -54,7 +80,7 @@ class DiskGuard:
         A disk that cannot report its free space does not count as full: appends will fail if it is.
         """
         try:
-            free_bytes = self._disk.free_bytes()
+            free_bytes = self._free_bytes = self._disk.free_bytes()
         except OSError as error:
             self._lines.write(logging.WARNING, "free disk space is unknown", error=str(error))
             return POLL_S

@@ -13,10 +13,12 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
+from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition_state import NONE_DEGRADED, DegradedFollowers, LeaderState
 from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.degradation import DELAYS_COMMITS, Health
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.isr_changes import DEFINITE_REFUSALS
 from ottla.node_log import get_logger
@@ -70,8 +72,11 @@ class IsrController(Protocol):
 class IsrProposals:
     """Sends the ISR changes that partitions want, in one task."""
 
-    def __init__(self, controller: IsrController) -> None:
+    def __init__(self, controller: IsrController, clock: Clock) -> None:
+        self.lag_time_max_ms = 10_000
         self._controller = controller
+        self._now_ms = clock.now_ms
+        self._degraded = NONE_DEGRADED
         self._waiting: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
         self._resting: dict[Partition, None] = {}
         self._lines = RateLimitedLogger(log)
@@ -80,12 +85,25 @@ class IsrProposals:
         self._last_again_s = 0.0
         self._wake = asyncio.Event()
 
+    def set_health(self, health: Health, node_id: int) -> bool:
+        """Take the controller's view of the brokers. Returns whether it changes anything for this node's ISRs."""
+        unreachable = health.unreachable_from(node_id)
+        avoided = (health.brokers(DELAYS_COMMITS) - {node_id}) | unreachable
+        old = self._degraded
+        self._degraded = (
+            DegradedFollowers(avoided, unreachable, frozenset(health.stopping)) if avoided else NONE_DEGRADED
+        )
+        return self._degraded != old
+
     def consider_join(self, partition: Partition) -> None:
         """Propose a follower that has become eligible for the ISR, if there is one."""
         state = partition.role
-        if not isinstance(state, LeaderState) or partition in self._resting:
+        if not isinstance(state, LeaderState):
             return
-        joining = state.may_join(self._controller.eligible)
+        self._await_needed(partition, state)
+        if partition in self._resting:
+            return
+        joining = state.may_join(self._controller.eligible, self._degraded)
         if joining is not None:
             self._log_event(logging.INFO, "replica caught up", partition, replica=joining)
             self._send(partition, state, state.propose_join(joining))
@@ -95,6 +113,7 @@ class IsrProposals:
         state = partition.role
         if not isinstance(state, LeaderState):
             return
+        self._await_needed(partition, state)
         if state.high_watermark < partition.log.log_end_offset:
             gone = state.ineligible(self._controller.eligible)
             if gone:
@@ -104,20 +123,30 @@ class IsrProposals:
         """Allow refused proposals again: their refusal may have depended on the state of a broker."""
         self._resting.clear()
 
-    def consider_leave(self, partition: Partition, lag_time_max_ms: int, now_ms: int) -> None:
-        """Propose to remove members that have fallen behind or whose disks are full."""
+    def consider_leave(self, partition: Partition) -> None:
+        """Propose to remove members that have fallen behind, are degraded, or whose disks are full."""
         state = partition.role
         if not isinstance(state, LeaderState):
             return
-        behind = state.lagging(partition.log.log_end_offset, lag_time_max_ms, now_ms)
-        full = state.without_room(behind)
+        self._await_needed(partition, state)
+        now_ms = self._now_ms()
+        behind = state.lagging(partition.log.log_end_offset, self.lag_time_max_ms, now_ms)
+        degraded = state.dispensable(self._degraded, behind)
+        full = state.without_room(behind | degraded)
+        if degraded:
+            self._log_event(logging.WARNING, "degraded replicas leave the ISR", partition, replicas=sorted(degraded))
         if behind:
             state.note_lag(behind, now_ms)
             self._log_event(logging.WARNING, "replicas fell behind", partition, replicas=sorted(behind))
         if full:
             self._log_event(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))
-        if behind or full:
-            self._send(partition, state, state.propose_leave(behind | full))
+        if leaving := behind | degraded | full:
+            self._send(partition, state, state.propose_leave(leaving))
+
+    def _await_needed(self, partition: Partition, state: LeaderState) -> None:
+        if self._degraded.avoided or state.awaited:
+            caught_up_since_ms = self._now_ms() - self.lag_time_max_ms
+            partition.await_followers(state.needed(self._degraded, self._controller.eligible, caught_up_since_ms))
 
     async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration | LeaderState]) -> None:
         """Ask for new leaders of partitions that this node should lead but cannot read.

@@ -25,7 +25,8 @@ from ottla.cluster.replication.frames import (
     decode_follower_frame,
     encode,
 )
-from ottla.cluster.replication.partition import LogRead, Partition, TopicIdPartition
+from ottla.cluster.replication.log_results import LogRead
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
 from ottla.concurrency import run_until_first_ends

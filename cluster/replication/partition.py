@@ -13,17 +13,19 @@ from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
+from ottla.cluster.replication.log_results import Appended, LogRead
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, stays_local
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING, DiskReads
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
-from ottla.storage.log_append import AppendInfo, LeaderAppend
+from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
@@ -34,26 +36,6 @@ class TopicIdPartition(NamedTuple):
 
     topic_id: UUID
     partition: int
-
-
-class Appended(NamedTuple):
-    """The result of an append: records are at [base_offset, end_offset).
-
-    leader_epoch: the epoch that accepted them. duplicate: the log already contained them.
-    """
-
-    base_offset: int
-    end_offset: int
-    append_time_ms: int
-    leader_epoch: int
-    duplicate: bool = False
-
-
-class LogRead(NamedTuple):
-    """Whole batches and the offset that follows them. The first batch may start before the requested offset."""
-
-    batches: memoryview
-    next_offset: int
 
 
 class Partition:
@@ -153,6 +135,16 @@ class Partition:
         return not self._guard.full
 
     @property
+    def has_room_to_follow(self) -> bool:
+        """Return whether `append_as_follower` finds space."""
+        return self._guard.has_room(ends_transaction=self._awaits_transaction_end)
+
+    @property
+    def _awaits_transaction_end(self) -> bool:
+        """A follower gets a marker only after all records before it, so these may use the disk's reserve, too."""
+        return self.topic == TRANSACTIONS_TOPIC or bool(self.log.open_transactions)
+
+    @property
     def has_waiters(self) -> bool:
         """Return whether an append waits for the high watermark."""
         return bool(self._waiters)
@@ -232,6 +224,13 @@ class Partition:
         if self.leader().proposal_refused(partition_epoch):
             self._high_watermark_moved()
 
+    def await_followers(self, replicas: frozenset[int]) -> None:
+        """Let the leader's high watermark wait for exactly these followers outside the ISR."""
+        state = self.leader()
+        state.awaited = replicas
+        if state.advance_high_watermark():
+            self._high_watermark_moved()
+
     def hold_commits(self) -> None:
         """Keep the leader's high watermark where it is, until `release_commits` or the end of the leader epoch."""
         self.leader().is_held = True
@@ -293,7 +292,7 @@ class Partition:
         self.role = FollowerState(leader_id, leader_epoch, self.role.high_watermark)
         self.on_commit.run()
 
-    def require_writable(self, *, acks_all: bool) -> LeaderState:
+    def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
         """Return the leader's state if it accepts appends now.
 
         Raises NotLeaderOrFollowerError, NotEnoughReplicasError, DiskFullError.
@@ -304,12 +303,12 @@ class Partition:
                 f"{self.name} has {len(state.isr)} in-sync replicas, min.insync.replicas is "
                 f"{state.min_insync_replicas}: nothing was appended; try again when more brokers are up"
             )
-        self._guard.require_room(self.name)
+        self._guard.require_room(self.name, ends_transaction=is_marker or self.topic == TRANSACTIONS_TOPIC)
         return state
 
     def append_as_leader(self, batches: LeaderAppend, *, acks_all: bool, now_wall_ms: int, now_ms: int) -> Appended:
         """Check and append in one step. Raises the errors of `require_writable` and of the log."""
-        state = self.require_writable(acks_all=acks_all)
+        state = self.require_writable(acks_all=acks_all, is_marker=isinstance(batches, MarkerAppend))
         end_before = self.log.log_end_offset
         state.caught_up_when_appending(end_before, now_ms)
         try:
@@ -318,6 +317,7 @@ class Partition:
             self._failed(error)
             raise
         if info.end_offset > end_before:
+            self._guard.note_write(self.identity, len(info.batches))
             self.current_append = info
             self.on_append.run()
             self.current_append = None
@@ -326,7 +326,8 @@ class Partition:
     def append_as_follower(self, batches: Buffer, times: AppendTimes) -> None:
         """Append records from the leader with its append times. Raises DiskFullError and the log's errors."""
         assert isinstance(self.role, FollowerState), "a leader does not replicate from other nodes"
-        self._guard.require_room(self.name)
+        self._guard.require_room(self.name, ends_transaction=self._awaits_transaction_end)
+        self._guard.note_write(self.identity, len(batches))
         try:
             self.log.append_as_follower(batches, times)
         except LogOfflineError as error:
@@ -350,7 +351,7 @@ class Partition:
         self.on_append.run()
 
     def _failed(self, error: LogOfflineError) -> None:
-        """Handle a failed append: the log stays usable if only disk space or a file descriptor was missing."""
+        """Handle a failed append or read: the log stays usable if only disk space or a file descriptor was missing."""
         if self.log.offline is not None:
             self.went_offline(error)
         elif not isinstance(error, TooManyFilesError):
@@ -409,6 +410,9 @@ class Partition:
             batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
         except LogDamagedError as error:
             self.on_damage.run(self, offset, error)
+            raise
+        except LogOfflineError as error:
+            self._failed(error)
             raise
         return LogRead(batches, stream.end_offset(batches) if len(batches) else offset)
 

@@ -7,8 +7,25 @@ of the committed and the proposed one, determines the high watermark, because ei
 """
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
 
 import msgspec
+
+from ottla.kraft.metadata.degradation import needed_replicas
+
+
+class DegradedFollowers(NamedTuple):
+    """The brokers that would delay the commits of a leader."""
+
+    avoided: frozenset[int] = frozenset()
+    """They are in an ISR only if it has too few other members."""
+    unreachable: frozenset[int] = frozenset()
+    """The avoided ones whose links to the leader are broken or slow."""
+    stopping: frozenset[int] = frozenset()
+    """Brokers that wait for permission to stop. An ISR cannot count on them."""
+
+
+NONE_DEGRADED = DegradedFollowers()
 
 
 class CommittedIsr(msgspec.Struct, frozen=True):
@@ -125,6 +142,8 @@ class LeaderState(msgspec.Struct):
     followers: dict[int, FollowerProgress] = msgspec.field(default_factory=dict)
     is_held: bool = False
     """The high watermark stands still for the moment in which a restore point notes the ends of the logs."""
+    awaited: frozenset[int] = frozenset()
+    """Followers that count for the high watermark although they are not in the ISR: see `needed`."""
 
     @classmethod
     def elected(
@@ -218,7 +237,7 @@ class LeaderState(msgspec.Struct):
         progress.note_position(log_end_offset, now_ms)
         return self.advance_high_watermark()
 
-    def may_join(self, eligible: Callable[[int, int], bool]) -> int | None:
+    def may_join(self, eligible: Callable[[int, int], bool], degraded: DegradedFollowers = NONE_DEGRADED) -> int | None:
         """Return the replica to propose as a new ISR member, if one has caught up and nothing is in flight.
 
         eligible: (node id, broker epoch) -> whether that incarnation is alive and not shutting down (KIP-841).
@@ -238,9 +257,46 @@ class LeaderState(msgspec.Struct):
                 continue
             if progress.end_offset < needed or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue
+            if replica in degraded.unreachable or (replica in degraded.avoided and self._can_spare(degraded, self.isr)):
+                continue
             if eligible(replica, progress.broker_epoch):
                 return replica
         return None
+
+    def dispensable(self, degraded: DegradedFollowers, leaving: frozenset[int]) -> frozenset[int]:
+        """Return the degraded ISR members if all of them can be removed in addition to `leaving`, otherwise none.
+
+        One that stayed would delay every commit anyway.
+        """
+        members = (self.isr & degraded.avoided) - leaving
+        return (
+            members if members and not self.in_flight and self._can_spare(degraded, self.isr - leaving) else frozenset()
+        )
+
+    def needed(
+        self, degraded: DegradedFollowers, eligible: Callable[[int, int], bool], caught_up_since_ms: int
+    ) -> frozenset[int]:
+        """Return the degraded followers that the ISR needs back, and that lag no more than a member may.
+
+        The high watermark must wait for them: under constant load, a slow follower would never reach it.
+        """
+        if self._can_spare(degraded, self.isr):
+            return frozenset()
+        return frozenset(
+            replica
+            for replica in degraded.avoided - degraded.unreachable - self.isr
+            if replica in self.replicas
+            and (progress := self.followers[replica]).end_offset >= self.epoch_start_offset
+            and progress.caught_up_ms >= caught_up_since_ms
+            and not progress.no_room
+            and eligible(replica, progress.broker_epoch)
+        )
+
+    def _can_spare(self, degraded: DegradedFollowers, isr: frozenset[int]) -> bool:
+        """Return whether this ISR has enough members that it can count on."""
+        members = isr - degraded.avoided - degraded.stopping
+        full = sum(self.followers[member].no_room for member in members if member != self.node_id)
+        return len(members) - full >= needed_replicas(self.min_insync_replicas, len(self.replicas))
 
     def propose_join(self, replica: int) -> Mapping[int, int]:
         """Mark the expansion as in flight. Returns the proposal: node id -> broker epoch (-1 for the leader itself)."""
@@ -349,6 +405,8 @@ class LeaderState(msgspec.Struct):
         for replica in self.isr_state.maximal:
             if replica != self.node_id:
                 lowest = min(lowest, self.followers[replica].end_offset)
+        for replica in self.awaited:
+            lowest = min(lowest, self.followers[replica].end_offset)
         if lowest <= self.high_watermark:
             return False
         self.high_watermark = lowest

@@ -441,7 +441,7 @@ class ReplicaFetcher:
             return
         if following.waits_for_room:
             # Accept no records before there is space: the follower would rejoin the ISR only to block the next record.
-            following.waits_for_room = not following.partition.has_room
+            following.waits_for_room = not following.partition.has_room_to_follow
             if following.waits_for_room:
                 self._subscribe_later(following, DISK_FULL_PAUSE_S)
                 if following.number:

@@ -28,6 +28,7 @@ from ottla.cluster.replication.replication_quota import ReplicationQuota, Thrott
 from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.cluster.replication.uploaded_end import skip_uploaded_offsets
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.degradation import Health
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
 from ottla.node_log import get_logger
 from ottla.storage.disk import shortage
@@ -47,8 +48,7 @@ IN_USE_MS = 60_000
 class ReplicaManager:
     """Owns the partitions of one broker.
 
-    `on_log_lost` runs when a replica's log goes offline after an I/O error, `on_disk_full` when the disk becomes full
-    or has space again.
+    `on_log_lost` runs when a replica's log goes offline after an I/O error.
     """
 
     def __init__(
@@ -84,9 +84,10 @@ class ReplicaManager:
         self._rng = rng
         self._incarnation = incarnation
         self._addresses = addresses
-        self._proposals = IsrProposals(controller)
+        self._proposals = IsrProposals(controller, clock)
         self._damaged = DamagedReplicas(self._proposals)
         self.consider_join = self._proposals.consider_join
+        self.consider_leave = self._proposals.consider_leave
         self._lines = RateLimitedLogger(log)
         self._disk_lines = RateLimitedLogger(log, LASTING_S)
         self._fetchers: dict[Peer, ReplicaFetcher] = {}
@@ -94,12 +95,10 @@ class ReplicaManager:
         self._by_log: dict[PartitionLog, Partition] = {}
         self._tasks: asyncio.TaskGroup | None = None
         self._not_made: dict[TopicIdPartition, None] = {}
-        self._lag_time_max_ms = 10_000
         self._isr_changes = isr_changes
         self._leading = ReplicationQuota(node_id, clock)
         self._catching_up = ReplicationQuota(node_id, clock)
-        self._guard = DiskGuard(directory.disk, disk_reserve_bytes)
-        self.on_disk_full = self._guard.on_change
+        self.disk_guard = DiskGuard(directory.disk, disk_reserve_bytes)
 
     async def run_replication(self) -> None:
         """Replicate until cancelled."""
@@ -107,7 +106,7 @@ class ReplicaManager:
             self._tasks = tasks
             for fetcher in self._fetchers.values():
                 tasks.create_task(fetcher.fetch_from_leader())
-            tasks.create_task(self._guard.run_disk_checks())
+            tasks.create_task(self.disk_guard.run_disk_checks())
             tasks.create_task(self.group_commit.run_syncs())
             tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._watch_lag())
@@ -207,6 +206,7 @@ class ReplicaManager:
             now_ms=self._clock.now_ms(),
         )
         partition.become_leader(state)
+        self.consider_leave(partition)
         self.request_flush(partition)
 
     def follow(self, identity: TopicIdPartition, registration: PartitionRegistration) -> None:
@@ -338,6 +338,13 @@ class ReplicaManager:
         for partition in self.led():
             self._proposals.consider_release(partition)
 
+    def health_changed(self, health: Health) -> None:
+        """Remove degraded followers from the ISRs that can spare them, and readmit those that are needed or healthy."""
+        if self._proposals.set_health(health, self.node_id):
+            for partition in self.led():
+                self.consider_leave(partition)
+                self.consider_join(partition)
+
     def lease_ended(self) -> None:
         """Fail all waiting requests, so that clients look for another leader at once."""
         for partition in self.partitions.values():
@@ -350,7 +357,7 @@ class ReplicaManager:
 
     def set_lag_time_max(self, lag_time_max_ms: int) -> None:
         """Set `replica.lag.time.max.ms`."""
-        self._lag_time_max_ms = lag_time_max_ms
+        self._proposals.lag_time_max_ms = lag_time_max_ms
 
     def throttle(self, leading: Throttle, following: Throttle) -> None:
         """Limit how fast the listed replicas catch up, separately for leaders and followers on this node (KIP-73)."""
@@ -392,7 +399,7 @@ class ReplicaManager:
 
     def _add(self, identity: TopicIdPartition, topic: str, opened: PartitionLog) -> None:
         high_watermark = self._high_watermarks.stored_offset(identity)
-        partition = Partition(identity, topic, opened, self.node_id, self._guard, high_watermark)
+        partition = Partition(identity, topic, opened, self.node_id, self.disk_guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, identity))
         partition.on_damage.add(self._damaged.add_damage)
@@ -442,11 +449,6 @@ class ReplicaManager:
 
     async def _watch_lag(self) -> None:
         while True:
-            await asyncio.sleep(self._lag_time_max_ms / 2000)
+            await asyncio.sleep(self._proposals.lag_time_max_ms / 2000)
             async for partition in in_slices(list(self.led())):
                 self.consider_leave(partition)
-
-    def consider_leave(self, partition: Partition) -> None:
-        """Propose to remove ISR members that have fallen behind or have no disk space."""
-        now = self._clock.now_ms()
-        self._proposals.consider_leave(partition, self._lag_time_max_ms, now)

@@ -19,7 +19,8 @@ from ottla.clock import Clock
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import EarlierBatchFailedError, InvalidRequiredAcksError, ReplicasTimedOutError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.replication.partition import Appended, Partition
+from ottla.cluster.replication.log_results import Appended
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, sequence_range
 from ottla.cluster.services.internal_topics import check_not_internal

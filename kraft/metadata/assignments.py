@@ -43,7 +43,11 @@ def place_replicas(
         raise InvalidReplicationFactorError(
             f"topic {topic!r} cannot be placed: none of the {len(brokers)} registered brokers is alive"
         )
-    usable = [UsableBroker(node_id, broker.rack, broker.eligible) for node_id, broker in sorted(brokers.items())]
+    degraded = draft.health.brokers()
+    usable = [
+        UsableBroker(node_id, broker.rack, broker.eligible, node_id in degraded)
+        for node_id, broker in sorted(brokers.items())
+    ]
     return place(usable, partitions, replication_factor, draft.rng, existing, hosts)
 
 
@@ -110,10 +114,11 @@ def check_replicas(draft: Draft, topic: str, replicas: Sequence[int], present: S
 
 
 def new_partition(draft: Draft, topic_id: UUID, number: int, replicas: tuple[int, ...]) -> PartitionRecord:
-    """Return a partition whose live replicas are in sync, the first of them as leader."""
+    """Return a partition whose live replicas are in sync, the first healthy one as leader."""
     isr = tuple(replica for replica in replicas if replica in draft.eligible)
     assert isr, replicas
-    return PartitionRecord(topic_id=topic_id, partition=number, replicas=replicas, isr=isr, leader=isr[0])
+    leader = min(isr, key=draft.health.affected().__contains__)
+    return PartitionRecord(topic_id=topic_id, partition=number, replicas=replicas, isr=isr, leader=leader)
 
 
 def _listed(numbers: Sequence[int]) -> str:

@@ -387,6 +387,9 @@ class BrokerConfig(RemoteBrokerConfig, frozen=True, kw_only=True, rename=dotted)
             description="A follower that has not caught up with the leader for this long leaves the ISR.",
         ),
     ] = 30_000
+    slow_broker_detection_enable: Annotated[
+        bool, Meta(description="A broker that stays far slower than the others gives up leaderships and leaves ISRs.")
+    ] = True
     replica_selector_class: Annotated[
         ReplicaSelector,
         Meta(
@@ -458,6 +461,7 @@ CLUSTER_ONLY_KEYS = frozenset(
         "eligible.leader.wait.ms",
         "leader.imbalance.check.interval.seconds",
         "num.partitions",
+        "slow.broker.detection.enable",
         *TRANSACTION_KEYS,
         *BACKUP_KEYS,
     ]

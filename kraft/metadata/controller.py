@@ -25,6 +25,7 @@ from ottla.kraft.metadata import (
 )
 from ottla.kraft.metadata import requests as q
 from ottla.kraft.metadata.config_engine import INT64_MAX
+from ottla.kraft.metadata.degradation import HEALTHY, Health
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
@@ -46,7 +47,7 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
     q.ElectLeaders: elections.elect_leaders,
     q.RebalanceLeaders: elections.rebalance_leaders,
     q.RecoverPartitions: log_comparison.recover_partitions,
-    q.MoveLeadersOff: elections.spare_brokers,
+    q.MoveLeadersOff: elections.replace_degraded_leaders,
     q.AlterPartitionReassignments: reassignments.alter_reassignments,
     q.AllocateProducerIds: cluster_state.allocate_producer_ids,
     q.UpdateMetadataLevel: cluster_state.update_metadata_level,
@@ -83,6 +84,7 @@ class Controller:
         brokers_applied: int = INT64_MAX,
         voters: Collection[int] = (),
         stop: StopFacts = NO_STOP_FACTS,
+        health: Health = HEALTHY,
     ) -> ControllerResult:
         """Handle a request.
 
@@ -93,7 +95,7 @@ class Controller:
         """
         if not image.cluster_id and not isinstance(request, q.Bootstrap):
             raise NotControllerError("the cluster has no id yet: its first controller is starting")
-        draft = Draft(image, self._rng, self._static, next_offset)
+        draft = Draft(image, self._rng, self._static, next_offset, health)
         if isinstance(request, q.BrokerHeartbeat):
             return brokers.heartbeat(draft, request, brokers_applied, voters, stop)
         if isinstance(request, q.CheckSafeToStop):

@@ -9,6 +9,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ottla.kraft.metadata.degradation import HEALTHY, Health
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource, topic_value
 from ottla.kraft.metadata.errors import (
@@ -41,7 +42,15 @@ class ControllerResult(Struct, frozen=True):
 class Draft:
     """Collects records on top of `image`. next_offset: the log offset that they will get."""
 
-    def __init__(self, image: MetadataImage, rng: random.Random, static: Mapping[str, str], next_offset: int) -> None:
+    def __init__(
+        self,
+        image: MetadataImage,
+        rng: random.Random,
+        static: Mapping[str, str],
+        next_offset: int,
+        health: Health = HEALTHY,
+    ) -> None:
+        self.health = health
         self.image = image
         self.rng = rng
         self.static = static
@@ -94,6 +103,7 @@ class Draft:
                 topic_value(config_layers, "min.insync.replicas"),
                 topic_value(config_layers, "unclean.leader.election.enable"),
                 {node_id: broker.broker_epoch for node_id, broker in self.delta.brokers().items()},
+                degraded=self.health.affected(),
             )
         return found
 

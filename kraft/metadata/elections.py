@@ -1,5 +1,10 @@
-"""Elections on request: preferred and unclean ones, and the periodic return of leadership to preferred replicas."""
+"""Elections on request, the periodic return of leadership to preferred replicas, and its move off degraded brokers."""
 
+from uuid import UUID
+
+from msgspec import structs
+
+from ottla.kraft.metadata.degradation import needed_replicas
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import (
@@ -11,7 +16,7 @@ from ottla.kraft.metadata.errors import (
 )
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
-from ottla.kraft.metadata.partition_change import RequestedReplicas
+from ottla.kraft.metadata.partition_change import NOBODY, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import ElectedLeader, LeadersElected, LeadersRebalanced
 from ottla.kraft.metadata.requests import ElectLeaders, MoveLeadersOff, RebalanceLeaders
@@ -64,9 +69,8 @@ def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
     if unclean and leader == NO_LEADER:
         raise EligibleLeadersNotAvailableError(f"{named}: none of its replicas {list(partition.replicas)} is alive")
     if not unclean and leader != preferred:
-        raise PreferredLeaderNotAvailableError(
-            f"{named}: its preferred leader {preferred} is not in the ISR {list(partition.isr)}"
-        )
+        state = "degraded" if preferred in partition.isr else f"not in the ISR {list(partition.isr)}"
+        raise PreferredLeaderNotAvailableError(f"{named}: its preferred leader {preferred} is {state}")
     return leader
 
 
@@ -87,11 +91,38 @@ def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResu
     return draft.result(LeadersRebalanced(moved=moved))
 
 
-def spare_brokers(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
-    """Move leaderships from the given brokers to other in-sync replicas. Where there is none, the leader stays."""
-    wanted = RequestedReplicas(spared=frozenset(request.brokers))
+def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
+    """Replace the leaders that are degraded or reach too few replicas. Without a healthy successor, a leader stays."""
+    affected, degraded = draft.health.affected(), draft.health.brokers()
+    unreachable = {node_id: draft.health.unreachable_from(node_id) for node_id in affected}
     moved = 0
     for topic_id, number, partition in draft.partitions():
-        if partition.leader in wanted.spared:
-            moved += draft.change(topic_id, number, partition, wanted) is not None
+        if partition.leader not in affected:
+            continue
+        if moved == request.max_changes:
+            return draft.result(LeadersRebalanced(moved=moved, more=True))
+        facts = draft.facts(topic_id)
+        live = [replica for replica in partition.replicas if replica in facts.eligible]
+        needed = needed_replicas(facts.min_isr, len(live))
+        connected = [replica for replica in live if len(set(live) - unreachable.get(replica, NOBODY)) >= needed]
+        if partition.leader in connected and partition.leader not in degraded:
+            continue
+        # An eligible leader replica that the leader reaches is about to join the ISR.
+        complete = partition.isr if partition.leader in connected else (*partition.isr, *partition.elr)
+        successors = [replica for replica in connected if replica in complete and replica not in degraded]
+        successors.sort(key=lambda replica: (replica not in partition.isr, replica in affected))
+        moved += any(_hand_over(draft, topic_id, number, partition, successor) for successor in successors)
     return draft.result(LeadersRebalanced(moved=moved))
+
+
+def _hand_over(draft: Draft, topic_id: UUID, number: int, partition: PartitionRegistration, successor: int) -> bool:
+    """Elect a replica if it is known to have all committed records. The old leader stays in the ISR or the ELR."""
+    facts = structs.replace(draft.facts(topic_id), unclean_allowed=False)
+    if successor not in partition.isr:
+        facts = structs.replace(facts, eligible=(successor,))
+    wanted = RequestedReplicas(spared=frozenset(partition.replicas) - {successor})
+    record = partition_change(topic_id, number, partition, facts, wanted)
+    if record is None or record.leader != successor:
+        return False
+    draft.emit(record)
+    return True

@@ -36,6 +36,8 @@ class Facts(Struct, frozen=True):
     unclean_allowed: bool = False
     broker_epochs: Mapping[int, int] = {}
     """Of the registered brokers, by node id."""
+    degraded: frozenset[int] = NOBODY
+    """These brokers become leader only if no other in-sync replica can. One that leads already stays."""
 
 
 class RequestedReplicas(Struct, frozen=True, kw_only=True):
@@ -94,7 +96,7 @@ def partition_change(
         elr=_elr(old, isr, replicas, facts.min_isr, wanted.untrusted),
         eligible=facts.eligible,
         election=wanted.election,
-        spared=wanted.spared,
+        spared=wanted.spared or facts.degraded - {old.leader},
         restarted=[member for member in old.elr if elr_epochs.get(member) != facts.broker_epochs.get(member)],
         most_complete=wanted.most_complete,
         unclean_allowed=facts.unclean_allowed,

@@ -1,8 +1,8 @@
-"""Places the replicas of new partitions: leaders evenly over brokers, replicas over racks, dead brokers last.
+"""Places the replicas of new partitions: leaders evenly over brokers, replicas over racks, unhealthy brokers last.
 
 The effect is that of Kafka's StripedReplicaPlacer. Each replica goes to the best broker by (alive, rack not yet used
-by this partition, low load, rarely a follower of this leader), with a random choice between equals. So if a broker
-fails, all others take over about the same number of its partitions.
+by this partition, not degraded, low load, rarely a follower of this leader), with a random choice between equals. So if
+a broker fails, all others take over about the same number of its partitions.
 
 A host gets at most one replica of a partition. Among brokers with equally many leaders, the hosts take turns.
 """
@@ -22,6 +22,7 @@ class UsableBroker(Struct, frozen=True):
     node_id: int
     rack: str = ""
     alive: bool = True
+    is_degraded: bool = False
 
 
 class _Load:
@@ -47,6 +48,7 @@ class _Load:
             brokers,
             key=lambda broker: (
                 not broker.alive,
+                broker.is_degraded,
                 self.leaders[broker.node_id],
                 self.host_leaders[self.hosts.of(broker.node_id)],
                 self.replicas[broker.node_id],
@@ -60,6 +62,7 @@ class _Load:
             key=lambda broker: (
                 not broker.alive,
                 racks[broker.rack],
+                broker.is_degraded,
                 self.replicas[broker.node_id],
                 self.first_followers[leader, broker.node_id],
                 self.rng.random(),

@@ -9,6 +9,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
+from ottla.kraft.metadata.degradation import HEALTHY, Health
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.records import NIL_ID, NO_LEADER
 
@@ -55,6 +56,8 @@ class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
     alone: bool = False
     full: tuple[int, ...] = ()
     stop_obstacle: str = ""
+    health: Health = HEALTHY
+    """It includes `full`, which release 0.1.0 sends and reads instead."""
 
 
 class StopChecked(_Reply, frozen=True, tag="stop_checked"):

@@ -9,6 +9,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.kraft.metadata.acls import Acl
+from ottla.kraft.metadata.degradation import Measurements
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import (
     LATEST_METADATA_LEVEL,
@@ -83,6 +84,7 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     full: bool = False
     wall_ms: int = -1
     asks_to_stop: bool = False
+    measurements: Measurements = Measurements()
 
 
 class CheckSafeToStop(_Request, frozen=True, tag="check_safe_to_stop"):
@@ -301,9 +303,11 @@ class RebalanceLeaders(_Request, frozen=True, tag="rebalance"):
 
 
 class MoveLeadersOff(_Request, frozen=True, tag="spare"):
-    """Moves leaderships from these brokers to other in-sync replicas, where there are any. Reply: LeadersRebalanced."""
+    """Moves leaderships from degraded brokers to healthy ones, at most max_changes at a time. Reply:
+    LeadersRebalanced.
+    """
 
-    brokers: tuple[int, ...]
+    max_changes: int = 500
 
 
 class LogEnd(NamedTuple):

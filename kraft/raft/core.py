@@ -59,6 +59,8 @@ class Core:
         self.election_deadline_ms = self._first_election_ms(now_ms)
         self.votes: dict[int, bool] = {}
         self.campaign_is_transfer = False
+        # A pre-candidate whose election in this term has timed out keeps the votes: slow voters may still decide it.
+        self.earlier_votes: dict[int, bool] = {}
 
         # State of the leader.
         self.progress: dict[int, Progress] = {}

@@ -39,6 +39,10 @@ def tick(core: Core, now_ms: int) -> None:
     if _may_have_missed_it(core, now_ms):
         core.election_deadline_ms = now_ms + election_timeout.GRACE_MS
         return
+    if not core.hard_state_is_durable:
+        # Nobody has got this node's vote or request yet. With a slow disk, it would end each election before that.
+        core.election_deadline_ms = now_ms + election_timeout.election_timeout_ms(core)
+        return
     cause = _cause(core)
     if not core.may_stand:
         roles.become_follower(core, core.term, None, now_ms, cause)
@@ -100,8 +104,10 @@ def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> No
     )
 
 
-def own_vote_durable(core: Core, now_ms: int) -> None:
-    """Count a candidate's own vote once it is durable."""
+def hard_state_saved(core: Core, now_ms: int) -> None:
+    """Count a candidate's own vote once it is durable. The election timeout begins when a vote can be sent."""
+    if core.vote is not None and core.role is not Role.LEADER and now_ms >= core.hurry_until_ms:
+        core.election_deadline_ms = max(core.election_deadline_ms, now_ms + core.config.election_timeout_ms)
     if core.role is Role.CANDIDATE and core.hard_state_is_durable and not core.votes.get(core.node_id):
         core.votes[core.node_id] = True
         _count_votes(core, now_ms)
@@ -194,7 +200,9 @@ def on_request_vote(core: Core, message: RequestVote, now_ms: int) -> None:
 
 
 def on_request_vote_response(core: Core, message: RequestVoteResponse, now_ms: int) -> None:
-    """Count a vote of the present term."""
+    """Count a vote of the present term. A vote that arrives after the election has timed out resumes it."""
+    if core.earlier_votes and message.granted and message.term == core.term:
+        core.role, core.votes, core.earlier_votes = Role.CANDIDATE, core.earlier_votes, {}
     if core.role is not Role.CANDIDATE or message.term != core.term:
         return
     core.votes[message.source] = message.granted

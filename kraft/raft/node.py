@@ -270,12 +270,14 @@ class RaftNode:
         """Note that all Persists up to this one are durable."""
         core = self._core
         self._time_is(now_ms)
+        was_durable = core.hard_state_is_durable
         snapshot = core.durability.persisted(sequence)
         # After two snapshots in a row, only the last one still exists and can be restored.
         if snapshot is not None and snapshot.index == core.log.base_index:
             core.snapshot = snapshot
             core.restore = snapshot
-        election.own_vote_durable(core, now_ms)
+        if not was_durable and core.hard_state_is_durable:
+            election.hard_state_saved(core, now_ms)
         if core.role is Role.LEADER:
             replication.advance_commit(core, now_ms)
 

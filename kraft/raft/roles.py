@@ -20,6 +20,7 @@ def become_follower(core: Core, term: int, leader_id: int | None, now_ms: int, c
     core.leader_reported_dead = False
     core.campaign_is_transfer = False
     core.votes.clear()
+    core.earlier_votes = {}
     core.grace_given = False
     core.election_deadline_ms = now_ms + election_timeout.election_timeout_ms(core)
     if changed:
@@ -30,6 +31,8 @@ def become_pre_candidate(core: Core, now_ms: int, cause: str) -> None:
     """Begin a pre-vote; term and vote do not change (bug R8)."""
     assert core.role is not Role.LEADER
     changed = core.role is not Role.PRE_CANDIDATE or core.leader_id is not None
+    if core.role is Role.CANDIDATE:
+        core.earlier_votes = core.votes
     core.role = Role.PRE_CANDIDATE
     core.leader_id = None
     core.leader_reported_dead = False
@@ -49,6 +52,7 @@ def become_candidate(core: Core, now_ms: int, cause: str, *, transfer: bool) -> 
     core.set_term(core.term + 1)
     core.set_vote(core.node_id)
     core.votes = {}
+    core.earlier_votes = {}
     core.campaign_is_transfer = transfer
     core.election_deadline_ms = now_ms + retry_timeout(core, now_ms, pre_vote=False)
     core.leadership_changed(now_ms, cause)

@@ -45,6 +45,7 @@ def describe_cluster(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, jso
             "broker_epoch": each.broker_epoch,
             "clock_off_ms": each.clock_off_ms,
             "disk_full": each.disk_full,
+            "degradations": [fault.description for fault in each.degradations],
             "version": each.version,
             "max_metadata_level": each.max_metadata_level,
         }
@@ -144,6 +145,8 @@ def _state(broker: Any) -> str:
         return "fenced"
     if broker.in_controlled_shutdown:
         return "stopping"
+    if broker.degradations:
+        return str(broker.degradations[0].reason).replace("_", " ")
     return "disk full" if broker.disk_full else "up"
 
 

@@ -126,6 +126,8 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
     full = [str(each.node_id) for each in cluster.brokers if each.disk_full]
     if full:
         problems.append(f"the disk of node {', '.join(full)} is full")
+    for broker in cluster.brokers:
+        problems += [f"node {broker.node_id} is degraded: {fault.description}" for fault in broker.degradations]
     wrong = [str(each.node_id) for each in cluster.brokers if each.clock_off_ms]
     if wrong:
         problems.append(f"the clock of node {', '.join(wrong)} differs from the others'")

@@ -264,6 +264,7 @@ class Broker(_message.Message):
     VERSION_FIELD_NUMBER: _builtins.int
     MAX_METADATA_LEVEL_FIELD_NUMBER: _builtins.int
     BROKER_HOST_FIELD_NUMBER: _builtins.int
+    DEGRADATIONS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     host: _builtins.str
     """The address that the client's listener advertises."""
@@ -288,6 +289,10 @@ class Broker(_message.Message):
     """The highest metadata level that this release supports."""
     broker_host: _builtins.str
     """The machine that it runs on: its setting broker.host. Empty if it counts as a host of its own."""
+    @_builtins.property
+    def degradations(self) -> _containers.RepeatedCompositeFieldContainer[Global___Degradation]:
+        """Why other brokers lead and replicate in its place although it is alive. A full disk is only in disk_full."""
+
     def __init__(
         self,
         *,
@@ -305,14 +310,45 @@ class Broker(_message.Message):
         version: _builtins.str = ...,
         max_metadata_level: _builtins.int = ...,
         broker_host: _builtins.str = ...,
+        degradations: _abc.Iterable[Global___Degradation] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_host", b"broker_host", "clock_off_ms", b"clock_off_ms", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "max_metadata_level", b"max_metadata_level", "node_id", b"node_id", "port", b"port", "rack", b"rack", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["broker_epoch", b"broker_epoch", "broker_host", b"broker_host", "clock_off_ms", b"clock_off_ms", "degradations", b"degradations", "disk_full", b"disk_full", "fenced", b"fenced", "host", b"host", "http_address", b"http_address", "in_controlled_shutdown", b"in_controlled_shutdown", "kafka_address", b"kafka_address", "max_metadata_level", b"max_metadata_level", "node_id", b"node_id", "port", b"port", "rack", b"rack", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___Broker: _TypeAlias = Broker  # noqa: Y015
+
+@_typing.final
+class Degradation(_message.Message):
+    """A fault of a live broker. It ends by itself some time after its cause."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REASON_FIELD_NUMBER: _builtins.int
+    PEER_ID_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    reason: _builtins.str
+    """slow_disk, slow_responses, no_file_descriptors, slow_link or broken_link. Later releases may add others."""
+    peer_id: _builtins.int
+    """The other end of a link, which does not list the fault itself; otherwise -1."""
+    description: _builtins.str
+    """The fault in words, such as "its link to node 3 is broken"."""
+    def __init__(
+        self,
+        *,
+        reason: _builtins.str = ...,
+        peer_id: _builtins.int = ...,
+        description: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "peer_id", b"peer_id", "reason", b"reason"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Degradation: _TypeAlias = Degradation  # noqa: Y015
 
 @_typing.final
 class Partition(_message.Message):

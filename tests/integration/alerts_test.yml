@@ -54,6 +54,7 @@ tests:
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "5x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "-90x30"}
+      - {series: 'ottla_broker_degraded{instance="a",broker="2",reason="slow_disk"}', values: "1x30"}
       - {series: 'kafka_consumergroup_group_max_lag_seconds{group="g"}', values: "3600x30"}
       - {series: 'ottla_consumergroup_outage{consumergroup="g"}', values: "1x30"}
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
@@ -87,6 +88,7 @@ tests:
           - {labels: '{alertname="OttlaUncleanElection"}', value: 1}
           - {labels: '{alertname="OttlaStrayLogs"}', value: 1}
           - {labels: '{alertname="OttlaDiskFillsUp"}', value: 1}
+          - {labels: '{alertname="OttlaBrokerIsDegraded"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}
           - {labels: '{alertname="OttlaGroupIsBehind"}', value: 1}
           - {labels: '{alertname="OttlaHandlersFail"}', value: 1}

@@ -8,6 +8,7 @@ from typing import Any
 
 from ottla.callbacks import Callbacks
 from ottla.histogram import Durations
+from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
@@ -42,6 +43,7 @@ def test_the_previous_controller_is_suspected() -> None:
         controller = QuorumController(
             Controller(random.Random(1), {}, random.Random(2)),
             leases,
+            HealthWatch(driver, SetClock(), {}, 100),
             MetadataCache(MetadataImage(cluster_id="c")),
             driver,
             nobody,

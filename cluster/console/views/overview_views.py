@@ -29,6 +29,7 @@ from ottla.cluster.console.views.shared_results import SharedResults
 from ottla.cluster.console.views.state_sources import StateSources
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.security.caller import Caller
+from ottla.kraft.metadata.degradation import Reason
 
 OVERVIEW = "/api/v1/overview"
 PROBLEMS_MAX = 20
@@ -93,6 +94,11 @@ class OverviewViews:
             sorted(node.lease.full_brokers) if sees_cluster else (),
             sorted(node_id for node_id, off_ms in node.clock.off_ms.items() if off_ms) if sees_cluster else (),
             sees_cluster and node.object_storage.restore_point_age().is_overdue,
+            [
+                fault
+                for fault in node.lease.health.degradations
+                if sees_cluster and fault.reason is not Reason.DISK_FULL
+            ],
         )
 
     async def _problems(self, state: SurveyedCluster, rights: CallerRights) -> list[Problem]:

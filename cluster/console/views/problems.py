@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.kraft.metadata.degradation import Degradation, Reason
 
 HealthLevel = Literal["ok", "warning", "critical"]
 ProblemLevel = Literal["notice", "warning", "critical"]
@@ -19,6 +20,11 @@ CERTIFICATE_DAYS_MIN = 30
 LAG_MAX_S = 600
 DAY_MS = 86_400_000
 NAMED_MAX = 3
+_REMEDIES = {
+    Reason.NO_FILE_DESCRIPTORS: "Raise its limit (`ulimit -n`), or close connections to it.",
+    Reason.SLOW_DISK: "Check the disk, and what else uses it.",
+    Reason.SLOW_RESPONSES: "Check its host's processors, memory and network.",
+}
 
 
 class Problem(Struct, frozen=True):
@@ -59,6 +65,7 @@ class MetadataFacts(NamedTuple):
     full_disks: Sequence[int] = ()
     wrong_clocks: Sequence[int] = ()
     is_backup_overdue: bool = False
+    degradations: Sequence[Degradation] = ()
 
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
@@ -91,6 +98,10 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
             f"lost, `ottla topics reassign --move-off {node_id}` moves its replicas."
         )
         yield Problem("warning", f"Node {node_id} does not serve.", advice, "/brokers")
+    for fault in facts.degradations:
+        remedy = _REMEDIES.get(fault.reason, "Check the network between the two nodes.")
+        advice = f"{remedy} Other nodes take over where they can, until it has recovered."
+        yield Problem("warning", f"Node {fault.node_id} is degraded: {fault.description}.", advice, "/brokers")
     yield from _partition_problems(facts.partitions)
     for node_id in facts.full_disks:
         advice = "Enlarge the volume, or delete records. `ottla topics list` shows the topics."

@@ -46,6 +46,11 @@ def brokers(image: MetadataImage, listener: str, advertised_metadata: Advertised
                 broker_epoch=broker.broker_epoch,
                 clock_off_ms=advertised_metadata.clocks_off_ms.get(broker.node_id, 0),
                 disk_full=broker.node_id in advertised_metadata.full,
+                degradations=[
+                    pb.Degradation(reason=fault.reason.value, peer_id=fault.peer_id, description=fault.description)
+                    for fault in advertised_metadata.degradations
+                    if fault.node_id == broker.node_id
+                ],
                 kafka_address=kafka_address(image, broker.node_id, listener),
                 http_address=http_address(broker.listeners, "HTTP" + listener.removeprefix("GRPC")),
             )

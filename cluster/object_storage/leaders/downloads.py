@@ -7,7 +7,8 @@ from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.lost_objects import accept_loss
-from ottla.cluster.replication.partition import Appended, Partition
+from ottla.cluster.replication.log_results import Appended
+from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.transactions import AbortedBatches

@@ -9,7 +9,8 @@ from contextlib import asynccontextmanager
 
 from ottla.clock import Clock
 from ottla.cluster.object_storage.chains.object_format import Chunk
-from ottla.cluster.replication.partition import LogRead, TopicIdPartition
+from ottla.cluster.replication.log_results import LogRead
+from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.records.batch import iter_headers
 
 CHUNK_OVERHEAD_BYTES = 48 << 10

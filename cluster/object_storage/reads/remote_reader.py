@@ -9,7 +9,8 @@ from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogg
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.reads.chunk_cache import CachedChunk, ChunkCache
-from ottla.cluster.replication.partition import LogRead, Partition
+from ottla.cluster.replication.log_results import LogRead
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.errors import OttlaError
 from ottla.node_log import get_logger

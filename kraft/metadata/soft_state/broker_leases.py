@@ -8,7 +8,7 @@ per session, so a recent answer extends its lease, too. This is limited, because
 still answers.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Protocol
 
 from ottla.kraft.metadata.image import MetadataImage
@@ -70,6 +70,11 @@ class BrokerLeases:
         self._deadlines[node_id] = now_ms + self._session_ms
         self._heard_ms[node_id] = now_ms
         self._offsets[node_id] = max(metadata_offset, self._offsets.get(node_id, -1))
+
+    @property
+    def stopping(self) -> Collection[int]:
+        """The brokers with a lease that have asked to stop."""
+        return self._stopping.keys() & self._deadlines.keys()
 
     def stop_facts(self, node_id: int) -> StopFacts:
         """Return what is known about a broker's request to stop. A fenced broker stays if it has a lease."""

@@ -25,6 +25,7 @@ from ottla.cluster.console.views.problems import (
 )
 from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
 from ottla.cluster.replication.next_record import NextRecord
+from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 
 NOW_MS = 100_000
@@ -135,3 +136,8 @@ def test_a_group_that_waits_for_a_transaction_is_not_stuck(is_pending: bool) -> 
     group = summary((50, 50), (10, 10), record=NextRecord(11, 0, not is_pending), is_pending=is_pending)
     assert (group.stuck, group.waits_for_transaction) == (False, True)
     assert [problem.text for problem in group_problems(group)] == ["Group g waits for an open transaction."]
+
+
+def test_a_degraded_node_is_named_with_the_reason() -> None:
+    (problem,) = metadata_problems(MetadataFacts(3, degradations=[Degradation(2, Reason.BROKEN_LINK, 3)]))
+    assert (problem.level, problem.text) == ("warning", "Node 2 is degraded: its link to node 3 is broken.")

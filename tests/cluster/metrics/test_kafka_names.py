@@ -12,6 +12,7 @@ from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI, MetricSpelling
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
 from ottla.cluster.metrics.process import ProcessFacts
 from ottla.histogram import Durations
+from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.raft.membership import Member
 from ottla.kraft.raft.ready import Role
@@ -50,6 +51,7 @@ def facts(*, is_controller: bool = False) -> NodeSnapshot:
         disk_free_bytes=5,
         disk_total_bytes=10,
         clock_off_s=-90.0,
+        degradations=[Degradation(2, Reason.BROKEN_LINK, 3)],
     )
 
 
@@ -90,6 +92,7 @@ def test_both_spellings(spelling: MetricSpelling, lines: tuple[str, ...]) -> Non
         *lines,
         "kafka_server_replicamanager_underreplicatedpartitions 1",
         "ottla_clock_offset_seconds -90.0",
+        'ottla_broker_degraded{broker="3",reason="broken_link"} 1',
         f"{spelling.quorum}_commit_latency_avg 1.0",
         f"{spelling.quorum}_append_records_rate 1.5",
         f"{spelling.quorum}_fetch_records_rate 0.0",

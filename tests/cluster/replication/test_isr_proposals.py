@@ -10,6 +10,7 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
+from tests.clocks import SetClock
 from tests.cluster.replication.replicas import append, lead, replica
 
 Answer = ErrorCode | None
@@ -42,7 +43,7 @@ def after(controller: Controller, asked: int, check: Callable[[Partition], None]
         state = lead(partition, 1, isr=(1,), min_isr=1)
         append(partition, b"a")
         state.follower_acked(2, 1, log_end_offset=1, broker_epoch=20, now_ms=0)
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         proposals.consider_join(partition)
         await until(lambda: len(controller.asked) >= asked, 5.0, f"{asked} proposals")
@@ -89,7 +90,7 @@ def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCod
         controller = Controller(code)
         partition = replica(1)
         state = lead(partition, 1, isr=(1,), min_isr=1)
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
         proposals.consider_join(partition)
@@ -130,7 +131,7 @@ def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
         controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
         partition = replica(1)
         state = lead(partition, 1, isr=(1,), min_isr=1)
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
         proposals.consider_join(partition)
@@ -150,7 +151,7 @@ def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it()
 
     async def run() -> None:
         controller = Controller()
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         waiting, idle, healthy = replica(1), replica(1), replica(1)
         for partition, broker_epoch in ((waiting, 19), (idle, 19), (healthy, 20)):
@@ -175,7 +176,7 @@ def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> No
 
     async def run() -> None:
         controller = Controller(*[ErrorCode.INELIGIBLE_REPLICA] * 20_000)
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         partitions = [replica(1) for _ in range(3000)]
         for number, partition in enumerate(partitions):
@@ -205,7 +206,7 @@ def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> None:
     async def run() -> None:
         controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
         before, after = replica(1), replica(1)
-        proposals = IsrProposals(controller)
+        proposals = IsrProposals(controller, SetClock())
         running = asyncio.get_running_loop().create_task(proposals.send_proposals())
         for partition in (before, after):
             state = lead(partition, 1, isr=(1,), min_isr=1)

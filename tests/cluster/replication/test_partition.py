@@ -6,7 +6,8 @@ import pytest
 
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.disk_guard import DiskGuard
-from ottla.cluster.replication.partition import Appended, Partition
+from ottla.cluster.replication.log_results import Appended
+from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.lab.loop import simulate
 from ottla.storage.append_times import AppendTimes

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition_state import DegradedFollowers, LeaderState
 
 EPOCHS = {2: 20, 3: 30}
 
@@ -73,6 +73,33 @@ def test_a_follower_that_was_removed_for_its_lag_joins_only_after_it_has_caught_
     assert state.may_join(anyone) is None, "a message without progress is not enough"
     ack(state, 3, 11, end=11, now_ms=4000)
     assert state.may_join(anyone) == 3
+
+
+@given(st.sets(st.sampled_from([2, 3])), st.sets(st.sampled_from([1, 2, 3])), st.integers(1, 3))
+def test_degraded_followers_leave_only_a_large_isr_and_stay_out(
+    avoided: set[int], stopping: set[int], min_isr: int
+) -> None:
+    state, degraded = leader(min_isr=min_isr), DegradedFollowers(frozenset(avoided), stopping=frozenset(stopping))
+    ack(state, 2, 0, end=0)
+    ack(state, 3, 0, end=0)
+    leaving = state.dispensable(degraded, frozenset())
+    assert leaving == (avoided if len({1, 2, 3} - avoided - stopping) >= max(2, min_isr) else set())
+    state.metadata_changed(partition_epoch=8, replicas=(1, 2, 3), isr={1, 2, 3} - leaving, now_ms=0)
+    assert state.may_join(anyone, degraded) is None
+
+
+def test_the_high_watermark_waits_for_a_slow_follower_that_is_needed() -> None:
+    """With min.insync.replicas=1, it would otherwise run ahead of the follower for ever."""
+    state, slow = leader(isr=(1,), min_isr=1), DegradedFollowers(frozenset([3]))
+    ack(state, 3, 0, end=0, now_ms=1000)
+    state.flushed(10)
+    assert state.needed(slow, anyone, caught_up_since_ms=2000) == set(), "too far behind"
+    assert state.needed(slow._replace(unreachable=slow.avoided), anyone, 0) == set()
+    state.awaited = state.needed(slow, anyone, 0)
+    assert not state.flushed(20)
+    ack(state, 3, 10)
+    assert state.may_join(anyone, slow) == 3
+    assert state.may_join(anyone, slow._replace(unreachable=slow.avoided)) is None
 
 
 def test_bytes_that_the_leader_has_not_synced_do_not_count() -> None:

@@ -2,13 +2,14 @@
 
 import random
 from collections.abc import Collection, Mapping
-from typing import TypeVar
+from typing import Any, TypeVar
 from uuid import UUID
 
 import msgspec
 
 from ottla.kraft.metadata import records, replies, requests
 from ottla.kraft.metadata.controller import Controller
+from ottla.kraft.metadata.degradation import HEALTHY
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL, BrokerEndpoint, Record
@@ -55,6 +56,7 @@ class Lab:
         self.rng = random.Random(seed)
         self.controller = Controller(random.Random(seed + 1), static or {}, random.Random(seed + 2))
         self.image: MetadataImage = EMPTY_IMAGE
+        self.health = HEALTHY
         self.log: list[list[Record]] = []
         self.unsettled: Collection[int] = ()
         """Fenced brokers that may still be in some ISRs."""
@@ -70,7 +72,12 @@ class Lab:
         """Send a request to the controller and commit its records at once."""
         request = _over_the_wire(request)
         result = self.controller.handle(
-            self.image, request, next_offset=len(self.log), brokers_applied=brokers_applied, voters=voters
+            self.image,
+            request,
+            next_offset=len(self.log),
+            brokers_applied=brokers_applied,
+            voters=voters,
+            health=self.health,
         )
         if result.records:
             self.commit(result.records)
@@ -127,7 +134,7 @@ class Lab:
         self.register(node_id, directory_id=UUID(int=self.rng.getrandbits(128)))
         self.heartbeat(node_id)
 
-    def heartbeat(self, node_id: int, *, brokers_applied: int = 2**60, **wants: bool) -> replies.HeartbeatReply:
+    def heartbeat(self, node_id: int, *, brokers_applied: int = 2**60, **wants: Any) -> replies.HeartbeatReply:
         """Send a heartbeat of a broker that has applied the whole log."""
         return self.call(
             BrokerHeartbeat(node_id=node_id, broker_epoch=self.epoch(node_id), metadata_offset=len(self.log), **wants),

@@ -13,7 +13,6 @@ from ottla.kraft.metadata.requests import (
     IsrMember,
     IsrProposal,
     LogEnd,
-    MoveLeadersOff,
     RebalanceLeaders,
     RecoverPartitions,
 )
@@ -68,18 +67,6 @@ def test_a_preferred_leader_that_is_not_in_sync_is_not_elected() -> None:
     assert elect(lab, ("t", 0)) == expected
     assert elect(lab) == expected
     assert lab.partition("t").leader == 2
-
-
-def test_brokers_with_full_disks_lead_only_partitions_without_another_leader() -> None:
-    """Leaderships move to brokers with free disk space."""
-    lab = Lab(3)
-    lab.create("t", (1, 2, 3))
-    lab.create("alone", (1,))
-    assert lab.call(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 1
-    assert (lab.partition("t").leader, lab.partition("t").isr) == (3, (1, 2, 3))
-    assert lab.partition("alone").leader == 1
-    assert lab.call(MoveLeadersOff(brokers=(1, 2)), replies.LeadersRebalanced).moved == 0
-    assert lab.call(MoveLeadersOff(brokers=(1, 2, 3)), replies.LeadersRebalanced).moved == 0
 
 
 def test_elections_of_unknown_partitions_are_rejected() -> None:

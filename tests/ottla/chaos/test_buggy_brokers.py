@@ -20,7 +20,8 @@ from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.replication.housekeeping import Housekeeping
-from ottla.cluster.replication.partition import LogRead, Partition
+from ottla.cluster.replication.log_results import LogRead
+from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep

@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from ottla.cluster.object_storage.keys import ObjectName
+from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.next_record import find_next_record
 from ottla.cluster.services.fetch import FetchPosition, Isolation
 from ottla.cluster.services.offsets import OffsetQuery
@@ -460,3 +461,22 @@ async def test_a_group_before_the_last_remote_marker_has_no_lag() -> None:
             await producer.end(commit=commit)
         await cluster.until_remote(4)
         assert [(await find_next_record(cluster.replica(), offset)).offset for offset in (0, 1)] == [0, 4]
+
+
+@simulated
+async def test_full_disks_free_themselves_although_a_transaction_is_open() -> None:
+    """Only records before the transaction are uploaded, so its abort must be written to the reserve."""
+    async with backed_up_cluster() as cluster:
+        await cluster.create(TIERED)
+        producer = await RawProducer(cluster, True).init(10_000)
+        await producer.send("open")
+        await cluster.write("x" * 100_000)
+        for node in cluster.nodes:
+            node.disk.capacity = node.disk.used_bytes() + RESERVE_BYTES - 50_000
+
+        def full() -> list[bool]:
+            return [broker.replicas.disk_guard.full for broker in cluster.brokers()]
+
+        await until(lambda: all(full()), LIMIT_S, "full disks")
+        await until(lambda: not any(full()), LIMIT_S, "free space")
+        await cluster.write("y")

@@ -1,0 +1,200 @@
+"""Measures this broker's disk and links for its heartbeats. The controller compares the brokers (`health_judge`)."""
+
+import asyncio
+import logging
+from collections import deque
+from contextlib import closing
+
+from ottla.clock import Clock
+from ottla.cluster.failover.broker_lease import BrokerLease
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.peers.address_book import AddressBook
+from ottla.cluster.peers.network import PeerGoneError, PeerNetwork, PeerRefusedError
+from ottla.cluster.peers.raft_links import PING
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.kraft.driver import RaftDriver
+from ottla.kraft.metadata.degradation import Measurements
+from ottla.kraft.metadata.soft_state.health_judge import BROKEN_ROUND_TRIP_MS, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS
+from ottla.kraft.metadata_cache import Metadata
+from ottla.node_log import get_logger
+from ottla.storage.disk import NO_DESCRIPTORS, Disk, shortage
+
+log = get_logger("health")
+
+CHECK_S = 0.25
+PING_S = 1.0
+WINDOW_MS = 2000
+"""A duration is the shortest of the attempts that have ended in this time."""
+PROBE_FILE = "sync-probe"
+PROBE_FILE_BYTES_MAX = 4096
+EXISTING_FILE = "directory.id"
+"""Every data directory has it."""
+LOAD_SECONDS = 10
+"""The write load is the mean of this many seconds, because syncs stay slow for a while after a burst."""
+BYTES_PER_MS, MS_PER_LOG = 10_000, 5
+"""The speed of a modest disk."""
+
+
+class Stopwatch:
+    """Times an operation that is repeated. Times are monotonic milliseconds.
+
+    slow_ms: an attempt in progress counts only after this time. Before that, it may turn out to be fast or slow.
+    """
+
+    def __init__(self, slow_ms: int) -> None:
+        self._slow_ms = slow_ms
+        self._began_ms: int | None = None
+        self._ended: deque[tuple[int, int]] = deque(maxlen=16)
+        """The end and the duration of the last attempts."""
+
+    def begin(self, now_ms: int) -> None:
+        """Begin an attempt. If the last one has not ended, it continues."""
+        if self._began_ms is None:
+            self._began_ms = now_ms
+
+    def end(self, now_ms: int) -> int:
+        """End the attempt, and return its duration."""
+        assert self._began_ms is not None, "no attempt has begun"
+        duration_ms, self._began_ms = now_ms - self._began_ms, None
+        self._ended.append((now_ms, duration_ms))
+        return duration_ms
+
+    def last_ms(self, since_ms: int) -> int:
+        """Return the duration of the last attempt if it has ended since this time, otherwise 0."""
+        return self._ended[-1][1] if self._ended and self._ended[-1][0] >= since_ms else 0
+
+    def shortest_ms(self, now_ms: int) -> int | None:
+        """Return the shortest recent duration. If no attempt has ended recently, the one in progress counts."""
+        if recent := [duration_ms for ended_ms, duration_ms in self._ended if now_ms - ended_ms <= WINDOW_MS]:
+            return min(recent)
+        if self._began_ms is not None and now_ms - self._began_ms >= self._slow_ms:
+            return now_ms - self._began_ms
+        return None
+
+
+class HealthMonitor:
+    """Pings the other brokers, times syncs when one was slow, and checks that files can be opened."""
+
+    def __init__(
+        self,
+        disk: Disk,
+        network: PeerNetwork,
+        addresses: AddressBook,
+        metadata: Metadata,
+        driver: RaftDriver,
+        replicas: ReplicaManager,
+        lease: BrokerLease,
+        clock: Clock,
+    ) -> None:
+        self._disk = disk
+        self._network = network
+        self._addresses = addresses
+        self._metadata = metadata
+        self._driver = driver
+        self._replicas = replicas
+        self._lease = lease
+        self._now_ms = clock.now_ms
+        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._syncs = Stopwatch(SLOW_SYNC_MS)
+        self._pings: dict[int, Stopwatch] = {}
+        self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
+        self._lacks_descriptors = False
+        self._probe_wanted = asyncio.Event()
+
+    def measurements(self) -> Measurements:
+        """Return the measurements for a heartbeat."""
+        now_ms = self._now_ms()
+        return Measurements(
+            sync_ms=self._syncs.shortest_ms(now_ms),
+            round_trip_ms={
+                node_id: round_trip_ms
+                for node_id, stopwatch in self._pings.items()
+                if (round_trip_ms := stopwatch.shortest_ms(now_ms)) is not None
+            },
+            write_load_ms=sum(self._loads_ms) // LOAD_SECONDS,
+            lacks_descriptors=self._lacks_descriptors,
+        )
+
+    def last_sync_s(self, within_s: float) -> float:
+        """Return how long the last sync of one byte took; 0 if none has ended within this time."""
+        return self._syncs.last_ms(self._now_ms() - int(1000 * within_s)) / 1000
+
+    async def run_measurements(self) -> None:
+        """Run until cancelled."""
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch_syncs())
+            tasks.create_task(self._probe_syncs())
+            while True:
+                await asyncio.sleep(1.0)
+                written_bytes, written_logs = self._replicas.disk_guard.take_writes()
+                self._loads_ms.append(written_bytes // BYTES_PER_MS + written_logs * MS_PER_LOG)
+                self._check_descriptors()
+                for node_id in self._metadata.image.brokers:
+                    if node_id not in self._pings and self._is_live_peer(node_id):
+                        self._pings[node_id] = Stopwatch(SLOW_ROUND_TRIP_MS)
+                        tasks.create_task(self._ping(node_id))
+
+    def _is_live_peer(self, node_id: int) -> bool:
+        broker = self._metadata.image.brokers.get(node_id)
+        return broker is not None and not broker.fenced and node_id != self._driver.node_id
+
+    async def _ping(self, node_id: int) -> None:
+        stopwatch = self._pings[node_id]
+        while self._is_live_peer(node_id) and (peer := self._addresses.find(node_id)):
+            stopwatch.begin(self._now_ms())
+            try:
+                await self._network.call(peer, PING, b"", BROKEN_ROUND_TRIP_MS / 1000)
+            except (PeerGoneError, PeerRefusedError):
+                await asyncio.sleep(CHECK_S)
+                continue
+            # After a slow answer, the next ping shows at once whether one of the processes was only paused.
+            if stopwatch.end(self._now_ms()) < SLOW_ROUND_TRIP_MS:
+                await asyncio.sleep(PING_S)
+        del self._pings[node_id]
+
+    def _check_descriptors(self) -> None:
+        self._lacks_descriptors = False
+        try:
+            self._disk.open(EXISTING_FILE).close()
+        except OSError as error:
+            self._lacks_descriptors = error.errno in NO_DESCRIPTORS
+            reason = shortage(f"open {EXISTING_FILE}", error) or error
+            self._lines.write(logging.WARNING, "a file cannot be opened", error=str(reason))
+
+    async def _watch_syncs(self) -> None:
+        """Ask for probes after a slow sync of a log, and while the controller compares. An idle disk is left alone."""
+        commit, was_slow = self._replicas.group_commit, False
+        while True:
+            syncs, was_syncing, write = commit.syncs, commit.syncing_logs, self._driver.write_in_progress
+            await asyncio.sleep(CHECK_S)
+            is_delayed = bool(was_syncing) if commit.syncs == syncs else commit.last_sync_ms >= SLOW_SYNC_MS
+            is_delayed |= write is not None and write == self._driver.write_in_progress
+            if self._lease.health.compares_syncs or is_delayed:
+                self._probe_wanted.set()
+            is_slow = (self._syncs.shortest_ms(self._now_ms()) or 0) >= SLOW_SYNC_MS
+            if is_slow and not was_slow:
+                self._lease.renew_soon()
+            was_slow = is_slow
+
+    async def _probe_syncs(self) -> None:
+        """Time syncs of one byte. Unlike those of the logs, they are the same work on every broker."""
+        while await self._probe_wanted.wait():
+            self._probe_wanted.clear()
+            is_first = self._syncs.shortest_ms(self._now_ms()) is None
+            try:
+                await self._probe_sync()
+            except OSError as error:
+                self._lines.write(logging.WARNING, "the disk's speed cannot be measured", error=str(error))
+            if is_first:
+                self._lease.renew_soon()
+
+    async def _probe_sync(self) -> None:
+        with closing(self._disk.open(PROBE_FILE, create=True)) as file:
+            if file.size >= PROBE_FILE_BYTES_MAX:
+                file.truncate(0)
+            file.append(b".")
+            self._syncs.begin(self._now_ms())
+            try:
+                await self._disk.sync([file])
+            finally:
+                self._syncs.end(self._now_ms())

@@ -1,0 +1,229 @@
+"""Decides which brokers and links are degraded, from the measurements in heartbeats. Pure.
+
+A broker or link is slow if it exceeds an absolute limit, takes several times as long as its peers, and has done so for
+some seconds. So nothing is slow when all are, after a pause of the host, or because it has more to write than the
+peers. A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
+"""
+
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from ottla.kraft.metadata.degradation import Degradation, Measurements, Reason
+from ottla.kraft.metadata.requests import BrokerHeartbeat
+
+SLOW_SYNC_MS = 200
+SLOW_ROUND_TRIP_MS = 400
+"""Longer than a round trip between continents."""
+BROKEN_ROUND_TRIP_MS = 2000
+SLOW_RATIO = 5
+LASTING_MS = {
+    Reason.NO_FILE_DESCRIPTORS: 1500,
+    Reason.BROKEN_LINK: 1500,
+    Reason.SLOW_DISK: 3000,
+    Reason.SLOW_RESPONSES: 3000,
+    Reason.SLOW_LINK: 3000,
+}
+"""How long a fault must last without interruption."""
+SLOWNESS = frozenset([Reason.SLOW_DISK, Reason.SLOW_RESPONSES, Reason.SLOW_LINK])
+STEP_MAX_MS = 600
+"""The time between two judgements counts at most this much, because the whole host may have been paused."""
+FIRST_WAIT_MS, LONGEST_WAIT_MS = 10_000, 320_000
+RELAPSE_MS = 600_000
+"""A fault that returns within this time after the end of its degradation is a relapse."""
+
+Brokers = Mapping[int, Measurements]
+
+
+class _Report(NamedTuple):
+    heartbeat: BrokerHeartbeat
+    received_ms: int
+
+
+class _Verdict(Struct):
+    """A present or recent degradation. It ends no earlier than `wait_ms` after the fault was last seen."""
+
+    seen_ms: int
+    wait_ms: int = FIRST_WAIT_MS
+    has_ended: bool = False
+
+
+class HealthJudge:
+    """Soft state of the controller. Times are monotonic milliseconds.
+
+    fresh_ms: how long a heartbeat's measurements count. A broker without heartbeats is left to its lease.
+    """
+
+    def __init__(self, fresh_ms: int) -> None:
+        self._fresh_ms = fresh_ms
+        self._reports: dict[int, _Report] = {}
+        self._lasted_ms: dict[Degradation, int] = {}
+        """For how long each present fault has lasted. It is negative while a slow sync has another explanation."""
+        self._verdicts: dict[Degradation, _Verdict] = {}
+        self._full: set[int] = set()
+        self._judged_ms = 0
+        self.compares_syncs = False
+        """Whether the next judgement needs the `sync_ms` of all brokers."""
+
+    def take_over(self, degradations: Iterable[Degradation], now_ms: int) -> None:
+        """Continue with the degradations that the previous controller has announced."""
+        self._reports.clear()
+        self._lasted_ms.clear()
+        self._full.clear()
+        for verdict in self._verdicts.values():
+            verdict.has_ended = True
+        for fault in degradations:
+            if fault.reason is Reason.DISK_FULL:
+                self._full.add(fault.node_id)
+            else:
+                self._verdicts[fault] = _Verdict(now_ms, self._verdicts.get(fault, _Verdict(now_ms)).wait_ms)
+
+    def record(self, heartbeat: BrokerHeartbeat, now_ms: int) -> None:
+        """Note a broker's measurements. A restart ends its degradations, because it may have been repaired."""
+        node_id = heartbeat.node_id
+        previous = self._reports.get(node_id)
+        if previous is not None and previous.heartbeat.broker_epoch != heartbeat.broker_epoch:
+            self._verdicts = {fault: old for fault, old in self._verdicts.items() if node_id not in fault.nodes}
+        self._reports[node_id] = _Report(heartbeat, now_ms)
+        (self._full.add if heartbeat.full else self._full.discard)(node_id)
+
+    def degradations(self, live: Collection[int]) -> tuple[Degradation, ...]:
+        """Return the degradations, by broker. live: the unfenced brokers; of the others, only a full disk is known."""
+        faults = [
+            fault
+            for fault, verdict in self._verdicts.items()
+            if not verdict.has_ended and all(node_id in live for node_id in fault.nodes)
+        ]
+        faults += [Degradation(node_id, Reason.DISK_FULL) for node_id in self._full]
+        return tuple(sorted(faults, key=lambda fault: (fault.nodes, fault.reason.value)))
+
+    def judge(self, live: Collection[int], now_ms: int, *, detects_slowness: bool) -> None:
+        """Begin and end degradations. live: the unfenced brokers."""
+        step_ms, self._judged_ms = min(now_ms - self._judged_ms, STEP_MAX_MS), now_ms
+        brokers = {
+            node_id: report.heartbeat.measurements
+            for node_id, report in self._reports.items()
+            if node_id in live and now_ms - report.received_ms <= self._fresh_ms
+        }
+        faults = list(_failures(brokers))
+        slow_syncs: dict[Degradation, int] = {}
+        if detects_slowness:
+            faults += _slowness(brokers)
+            slow_syncs = _slow_syncs(brokers)
+        lasted_ms = {fault: self._lasted_ms.get(fault, -step_ms) + step_ms for fault in faults}
+        # When the peers recover or the load ends, the sync in progress still takes its time.
+        self._lasted_ms = {fault: -sync_ms for fault, sync_ms in slow_syncs.items()} | lasted_ms
+        for fault in faults:
+            if lasted_ms[fault] >= LASTING_MS[fault.reason]:
+                self._confirm(fault, now_ms)
+        self._end_verdicts(brokers, faults, now_ms, detects_slowness=detects_slowness)
+        self.compares_syncs = bool(slow_syncs) or any(
+            fault.reason is Reason.SLOW_DISK for fault in self.degradations(live)
+        )
+
+    def _confirm(self, fault: Degradation, now_ms: int) -> None:
+        verdict = self._verdicts.setdefault(fault, _Verdict(now_ms))
+        if verdict.has_ended:
+            verdict.wait_ms = min(2 * verdict.wait_ms, LONGEST_WAIT_MS)
+        verdict.seen_ms, verdict.has_ended = now_ms, False
+
+    def _end_verdicts(
+        self, brokers: Brokers, faults: Collection[Degradation], now_ms: int, *, detects_slowness: bool
+    ) -> None:
+        for fault, verdict in list(self._verdicts.items()):
+            waited_ms = now_ms - verdict.seen_ms - verdict.wait_ms
+            if fault.reason in SLOWNESS and not detects_slowness:
+                del self._verdicts[fault]
+            elif verdict.has_ended:
+                if waited_ms > RELAPSE_MS:
+                    del self._verdicts[fault]
+            elif fault.reason is Reason.SLOW_DISK and _has_slow_disk(fault.node_id, brokers, counts_load=False):
+                # A slow broker that catches up has more to write than its peers, but has not recovered.
+                verdict.seen_ms = now_ms
+            elif waited_ms >= 0 and fault not in faults:
+                verdict.has_ended = True
+
+
+def _failures(brokers: Brokers) -> Iterator[Degradation]:
+    for node_id, measured in brokers.items():
+        if measured.lacks_descriptors:
+            yield Degradation(node_id, Reason.NO_FILE_DESCRIPTORS)
+    for (node_id, peer_id), round_trip_ms in _links(brokers).items():
+        if round_trip_ms >= BROKEN_ROUND_TRIP_MS:
+            yield Degradation(node_id, Reason.BROKEN_LINK, peer_id)
+
+
+def _slow_syncs(brokers: Brokers) -> dict[Degradation, int]:
+    """Return the durations of the syncs that exceed the absolute limit."""
+    return {
+        Degradation(node_id, Reason.SLOW_DISK): measured.sync_ms
+        for node_id, measured in brokers.items()
+        if measured.sync_ms is not None and measured.sync_ms >= SLOW_SYNC_MS
+    }
+
+
+def _slowness(brokers: Brokers) -> Iterator[Degradation]:
+    """Yield what is slow at this moment. A broker responds slowly if most of its links are slow, and at least two."""
+    for fault in _slow_syncs(brokers):
+        if _has_slow_disk(fault.node_id, brokers, counts_load=True):
+            yield fault
+    links = {ends: ms for ends, ms in _links(brokers).items() if ms < BROKEN_ROUND_TRIP_MS}
+    slow_links = [
+        ends for ends, ms in links.items() if ms >= SLOW_ROUND_TRIP_MS and _is_slow_link(ends, links, brokers)
+    ]
+    slow_brokers = [
+        node_id for node_id in brokers if sum(node_id in ends for ends in slow_links) > max(1, (len(brokers) - 1) / 2)
+    ]
+    for node_id in slow_brokers:
+        yield Degradation(node_id, Reason.SLOW_RESPONSES)
+    for node_id, peer_id in slow_links:
+        if node_id not in slow_brokers and peer_id not in slow_brokers:
+            yield Degradation(node_id, Reason.SLOW_LINK, peer_id)
+
+
+def _has_slow_disk(node_id: int, brokers: Brokers, *, counts_load: bool) -> bool:
+    """Return whether more peers are far faster than not. A peer that is faster but writes less counts for neither."""
+    own = brokers.get(node_id)
+    if own is None or own.sync_ms is None:
+        return False
+    balance = 0
+    for peer_id, peer in brokers.items():
+        if peer_id == node_id or peer.sync_ms is None:
+            continue
+        limit_ms = max(SLOW_SYNC_MS, SLOW_RATIO * peer.sync_ms)
+        if own.sync_ms < limit_ms:
+            balance -= 1
+        elif not counts_load or _without_extra_load(own.sync_ms, own, peer) >= limit_ms:
+            balance += 1
+    return balance > 0
+
+
+def _links(brokers: Brokers) -> dict[tuple[int, int], int]:
+    """Return the round trip time of each link: the shorter one if both ends have measured it, unless one is broken."""
+    links = {}
+    for node_id, measured in brokers.items():
+        for peer_id, own_ms in measured.round_trip_ms.items():
+            if peer_id in brokers and peer_id != node_id:
+                shorter_ms, longer_ms = sorted((own_ms, brokers[peer_id].round_trip_ms.get(node_id, own_ms)))
+                ends = min(node_id, peer_id), max(node_id, peer_id)
+                links[ends] = longer_ms if longer_ms >= BROKEN_ROUND_TRIP_MS else shorter_ms
+    return links
+
+
+def _is_slow_link(ends: tuple[int, int], links: Mapping[tuple[int, int], int], brokers: Brokers) -> bool:
+    """Return whether one end reaches a third broker far faster than the other end."""
+    for near, far in (ends, ends[::-1]):
+        for third_id, third in brokers.items():
+            third_ms = links.get((min(near, third_id), max(near, third_id)))
+            if third_ms is not None and third_id != far:
+                own_ms = _without_extra_load(links[ends], brokers[far], third)
+                if own_ms >= max(SLOW_ROUND_TRIP_MS, SLOW_RATIO * third_ms):
+                    return True
+    return False
+
+
+def _without_extra_load(duration_ms: int, own: Measurements, peer: Measurements) -> float:
+    """Return a duration without the share of each second that a broker may spend on writing more than its peer."""
+    extra_ms = max(own.write_load_ms - peer.write_load_ms, 0)
+    return duration_ms * max(1 - extra_ms / 1000, 0)

@@ -1,0 +1,280 @@
+"""A broker that is alive but slow, half connected or without file descriptors delays writes for a few seconds only."""
+
+import asyncio
+import errno
+from collections.abc import AsyncIterator, Mapping, Sequence
+from contextlib import asynccontextmanager
+from typing import NoReturn
+
+import pytest
+
+from ottla.client.admin import Admin
+from ottla.client.cluster_check import check_cluster
+from ottla.client.producer import Producer
+from ottla.kraft.metadata.degradation import Degradation, Reason
+from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
+from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.lab.loop import simulate
+from ottla.lab.sim_cluster import SimCluster, until
+from ottla.v1 import admin_pb2 as pb
+from tests.callers import ANYBODY
+from tests.simulation.brokers import TOPIC, connect_clients, controller_id
+
+FAST_SYNC_S = (0.0005, 0.004)
+FAST_ACK_S = 0.1
+RECOVERY_S = 10.0
+CI = pytest.mark.level("ci")
+
+
+class Cluster(SimCluster):
+    """Nodes with fast disks and the default lag time."""
+
+    def __init__(self, seed: int, nodes: int) -> None:
+        super().__init__(seed, nodes, lag_time_max_ms=30_000)
+        self.sync_seconds = FAST_SYNC_S
+        for node in self.nodes:
+            node.disk.sync_seconds = FAST_SYNC_S
+        self.bootstrap = connect_clients(self)
+        self.producer = Producer(self.bootstrap)
+
+    @property
+    def image(self) -> MetadataImage:
+        return max((broker.image for broker in self.brokers()), key=lambda image: image.offset)
+
+    def partition(self, topic: str = TOPIC) -> PartitionRegistration:
+        partition = self.image.partition(topic, 0)
+        assert partition is not None
+        return partition
+
+    def degradations(self) -> set[Degradation]:
+        return {fault for broker in self.brokers() for fault in broker.lease.health.degradations}
+
+    def roles(self) -> list[int]:
+        """Return the ids of the controller and of the other nodes."""
+        return sorted(self.ids, key=lambda node_id: node_id != controller_id(self))
+
+    async def create(self, replicas: Sequence[int], name: str = TOPIC, configs: Mapping[str, str] = {}) -> None:
+        topic = NewTopic(name=name, assignments=(tuple(replicas),), configs={"min.insync.replicas": "2", **configs})
+        broker = self.node(self.roles()[0]).broker
+        assert broker is not None
+        await broker.admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
+        await asyncio.sleep(1.0)
+
+    def slow_disk(self, node_id: int, sync_s: float) -> None:
+        self.node(node_id).disk.sync_seconds = (0.9 * sync_s, 1.1 * sync_s)
+
+    async def seconds_until_fast(self, seconds: int = 20, interval_s: float = 1.0, size: int = 100) -> float:
+        """Write for some seconds. Returns when the last slow acknowledgement arrived, 0 if all were fast."""
+        loop = asyncio.get_running_loop()
+        began_s, slow_until_s = loop.time(), 0.0
+
+        async def write() -> None:
+            nonlocal slow_until_s
+            sent_s = loop.time()
+            await self.producer.send_and_wait(TOPIC, bytes(size), partition=0)
+            if loop.time() - sent_s > FAST_ACK_S:
+                slow_until_s = loop.time() - began_s
+
+        async with asyncio.TaskGroup() as tasks:
+            while loop.time() < began_s + seconds:
+                tasks.create_task(write())
+                await asyncio.sleep(interval_s)
+        return slow_until_s
+
+    async def assert_quiet(self) -> None:
+        """Check that the metadata does not change during several rounds of leader rebalancing."""
+        offset = self.image.offset
+        await asyncio.sleep(25.0)
+        assert self.image.offset == offset
+
+
+@asynccontextmanager
+async def running(nodes: int = 3, seed: int = 0) -> AsyncIterator[Cluster]:
+    cluster = Cluster(seed, nodes)
+    await cluster.found()
+    await until(lambda: all(node.serves for node in cluster.nodes), 30.0, "all nodes")
+    try:
+        async with cluster.producer:
+            yield cluster
+    finally:
+        await cluster.stop()
+
+
+async def with_victim(cluster: Cluster, role: str, configs: Mapping[str, str] = {}) -> int:
+    """Create the topic on three nodes, and return the one with this role."""
+    controller, one, other = cluster.roles()
+    victim = controller if "controller" in role else one
+    rest = [node_id for node_id in (other, one, controller) if node_id != victim]
+    await cluster.create([victim, *rest] if "leader" in role else [*rest, victim], configs=configs)
+    return victim
+
+
+@pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=CI), "controller and leader"])
+@pytest.mark.parametrize("sync_s", [pytest.param(0.3, marks=CI), 3.0, pytest.param(8.0, marks=CI)])
+def test_a_node_with_a_slow_disk_is_replaced_and_returns(role: str, sync_s: float) -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, role)
+            await cluster.create(cluster.partition().replicas, "idle")
+            cluster.slow_disk(victim, sync_s)
+            assert 0 < await cluster.seconds_until_fast() <= RECOVERY_S
+            assert victim not in (controller_id(cluster), *cluster.partition().isr, *cluster.partition("idle").isr)
+            await cluster.assert_quiet()
+            assert not cluster.image.brokers[victim].fenced
+            problems = (await check_cluster(cluster.bootstrap)).problems
+            assert f"node {victim} is degraded: its disk is far slower than the others'" in problems
+            cluster.node(victim).disk.sync_seconds = FAST_SYNC_S
+            await asyncio.sleep(5.0)
+            assert victim not in cluster.partition().isr, "the waiting time"
+            await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
+            await until(lambda: cluster.partition().leader == cluster.partition().preferred_leader, 10.0, "a rebalance")
+
+    simulate(run())
+
+
+@CI
+def test_a_slow_disk_is_found_under_heavy_load() -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            cluster.slow_disk(await with_victim(cluster, "leader"), 0.3)
+            assert 0 < await cluster.seconds_until_fast(12, interval_s=0.05, size=200_000) <= RECOVERY_S
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("case", ["all are slow", pytest.param("detection is off", marks=CI)])
+def test_nothing_moves(case: str) -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, "leader")
+            if case == "detection is off":
+                async with Admin(cluster.bootstrap) as admin:
+                    await admin.alter_configs(
+                        pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_={"slow.broker.detection.enable": "false"}
+                    )
+            offset = cluster.image.offset
+            for node_id in cluster.ids if case == "all are slow" else [victim]:
+                cluster.slow_disk(node_id, 0.4)
+            await cluster.seconds_until_fast(15)
+            assert (cluster.partition().partition_epoch, cluster.degradations()) == (0, set())
+            assert cluster.image.offset <= offset + 1, "only producer ids"
+
+    simulate(run())
+
+
+@CI
+@pytest.mark.parametrize("role", ["follower", "leader", "controller and leader"])
+def test_a_node_whose_messages_are_slow_is_replaced(role: str) -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, role)
+            for peer_id in set(cluster.ids) - {victim}:
+                cluster.slow_down(peer_id, victim, 0.45)
+            assert 0 < await cluster.seconds_until_fast() <= RECOVERY_S
+            assert cluster.degradations() == {Degradation(victim, Reason.SLOW_RESPONSES)}
+            assert controller_id(cluster) != victim
+
+    simulate(run())
+
+
+@CI
+@pytest.mark.parametrize("role", ["controller", "other"])
+@pytest.mark.parametrize("ends", ["crash", "planned stop"])
+def test_a_slow_node_returns_at_once_when_it_is_needed(ends: str, role: str) -> None:
+    """Without the controller, its vote decides the election, although it arrives after the election timeout."""
+
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, "follower")
+            cluster.slow_disk(victim, 3.0)
+            await cluster.seconds_until_fast(10)
+            controller, other = (node_id for node_id in cluster.roles() if node_id != victim)
+            node = cluster.node(controller if role == "controller" else other)
+            assert node.broker is not None
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(cluster.seconds_until_fast(15))
+                await asyncio.sleep(1.0)
+                if ends == "planned stop":
+                    async with asyncio.timeout(RECOVERY_S):
+                        await node.broker.stop_permission.wait(60.0)
+                    assert victim in cluster.partition().isr
+                    await node.leave()
+                else:
+                    await node.kill()
+                await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
+            assert await cluster.seconds_until_fast(1) < 15.0, "slow, but available"
+
+    simulate(run())
+
+
+def test_a_new_controller_knows_the_slow_node() -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, "leader")
+            cluster.slow_disk(victim, 0.3)
+            await cluster.seconds_until_fast(10)
+            before, old = cluster.partition(), cluster.node(cluster.roles()[0]).broker
+            assert old is not None
+            await old.quorum_port.hand_over()
+            assert controller_id(cluster) not in (victim, old.node_id)
+            await asyncio.sleep(15.0)
+            assert cluster.partition() == before
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("directions", ["both", pytest.param("out", marks=CI), pytest.param("in", marks=CI)])
+@pytest.mark.parametrize(
+    "ends", [(1, 2), pytest.param((1, 0), marks=CI), pytest.param((0, 1), marks=CI)], ids=["brokers", "to", "from"]
+)
+def test_one_broken_link_delays_writes_briefly(ends: tuple[int, int], directions: str) -> None:
+    """The link is between the leader and a follower. One of them may be the controller."""
+
+    async def run() -> None:
+        async with running() as cluster:
+            leader, follower = (cluster.roles()[end] for end in ends)
+            await cluster.create([leader, follower, *set(cluster.ids) - {leader, follower}])
+            if directions != "in":
+                cluster.cut(leader, follower)
+            if directions != "out":
+                cluster.cut(follower, leader)
+            assert 0 < await cluster.seconds_until_fast(12) <= 7.0
+            await cluster.assert_quiet()
+            cluster.heal_all()
+            await until(lambda: len(cluster.partition().isr) == 3, 20.0, "a full ISR")
+
+    simulate(run())
+
+
+@pytest.mark.parametrize(("nodes", "min_isr"), [(3, 3), pytest.param(5, 2, marks=CI), pytest.param(5, 1, marks=CI)])
+def test_a_leader_that_reaches_too_few_followers_is_replaced(nodes: int, min_isr: int) -> None:
+    async def run() -> None:
+        async with running(nodes) as cluster:
+            leader, *followers = cluster.roles()[::-1][:3]
+            await cluster.create([leader, *followers], configs={"min.insync.replicas": str(min_isr)})
+            for follower in set(followers) - {controller_id(cluster)}:
+                cluster.cut(leader, follower)
+                cluster.cut(follower, leader)
+            assert 0 < await cluster.seconds_until_fast(12) <= 7.0
+            assert cluster.partition().leader != leader
+            await cluster.assert_quiet()
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=CI)])
+def test_a_node_without_file_descriptors_is_replaced_and_returns(role: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(path: str, **_: bool) -> NoReturn:
+        raise OSError(errno.EMFILE, "Too many open files", path)
+
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, role, {"segment.bytes": "1000"})
+            monkeypatch.setattr(cluster.node(victim).disk, "open", refuse)
+            await until(lambda: victim not in cluster.partition().isr, 5.0, "a smaller ISR, although nobody writes")
+            assert cluster.degradations() == {Degradation(victim, Reason.NO_FILE_DESCRIPTORS)}
+            assert await cluster.seconds_until_fast(15) == 0
+            monkeypatch.undo()
+            await until(lambda: victim in cluster.partition().isr, 15.0, "its return")
+
+    simulate(run())
