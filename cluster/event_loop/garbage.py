@@ -11,6 +11,7 @@ objects, so collections would be rare and long. Therefore a node starts them its
 
 import asyncio
 import gc
+import sys
 import time
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
@@ -32,20 +33,26 @@ class GarbageCollector(Protocol):
     def freeze(self) -> None: ...
     def unfreeze(self) -> None: ...
     def get_freeze_count(self) -> int: ...
-    def get_objects(self, generation: int) -> list[Any]: ...
 
 
 class CollectionPauses:
-    """A callback for `gc.callbacks` that freezes objects after long collections."""
+    """A callback for `gc.callbacks` that freezes objects after long collections.
 
-    def __init__(self, collector: GarbageCollector, now_s: Callable[[], float]) -> None:
+    It must not list objects: the list would refer to tuples that other threads are still building, which then fail.
+    """
+
+    def __init__(
+        self, collector: GarbageCollector, now_s: Callable[[], float], allocated_blocks: Callable[[], int]
+    ) -> None:
         self._collector = collector
         self._now_s = now_s
+        self._allocated_blocks = allocated_blocks
         self._began_s = 0.0
-        # When objects were first frozen after the last `unfreeze`.
+        # When objects were first frozen after the last `unfreeze`, and how many they were.
         self._frozen_s: float | None = None
-        # The frozen objects at the last full collection, and those frozen since the last count.
-        self._whole = self._added = 0
+        self._first_frozen = 0
+        # The fewest memory blocks since the frozen objects were last counted. Most objects take at least one.
+        self._fewest_blocks = 0
 
     def __call__(self, phase: str, info: Mapping[str, Any]) -> None:
         """Handle the start or the end of a collection."""
@@ -60,20 +67,21 @@ class CollectionPauses:
             self._frozen_s = None
             self._collector.unfreeze()
         elif took_long:
-            self._added += len(self._collector.get_objects(FULL))
             self._collector.freeze()
             if self._frozen_s is None:
-                self._frozen_s, self._added = now_s, 0
-                self._whole = self._collector.get_freeze_count()
+                self._frozen_s, self._fewest_blocks = now_s, self._allocated_blocks()
+                self._first_frozen = self._collector.get_freeze_count()
 
     def _must_unfreeze(self, frozen_s: float, now_s: float) -> bool:
         if now_s - frozen_s > UNFREEZE_S:
             return True
-        if self._added <= FORGIVE_OBJECTS:
+        blocks = self._allocated_blocks()
+        self._fewest_blocks = min(self._fewest_blocks, blocks)
+        if blocks - self._fewest_blocks <= FORGIVE_OBJECTS:
             return False
-        # Most of them may have been freed since. Counting takes a tenth of a second.
-        self._added = 0
-        return self._collector.get_freeze_count() > self._whole + FORGIVE_OBJECTS
+        # The new blocks may be strings and numbers. Counting takes a tenth of a second.
+        self._fewest_blocks = blocks
+        return self._collector.get_freeze_count() > self._first_frozen + FORGIVE_OBJECTS
 
 
 def keep_pauses_short() -> None:
@@ -81,7 +89,7 @@ def keep_pauses_short() -> None:
     # Objects created by imports live as long as the process.
     gc.collect()
     gc.freeze()
-    gc.callbacks.append(CollectionPauses(gc, time.perf_counter))
+    gc.callbacks.append(CollectionPauses(gc, time.perf_counter, sys.getallocatedblocks))
 
 
 async def collect_often() -> None:

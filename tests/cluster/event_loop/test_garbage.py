@@ -17,11 +17,7 @@ class Process:
         self.did: list[str] = []
         self.frozen = 80_000
         self.new = 0
-        self.pauses = CollectionPauses(self, lambda: self.now_s)
-
-    def get_objects(self, generation: int) -> list[None]:
-        assert generation == FULL
-        return [None] * self.new
+        self.pauses = CollectionPauses(self, lambda: self.now_s, lambda: self.frozen + self.new)
 
     def freeze(self) -> None:
         self.did.append("freeze")
