@@ -77,6 +77,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "rust": partial(_installed, "cargo"),
     "seaweedfs": partial(_installed, "weed"),
     "shared": SHARED.exists,
+    "spin": partial(_installed, "spin", "gcc"),
     "systemd": _can_boot_hosts,
 }
 

@@ -15,6 +15,7 @@ NIGHTLY = {
     "grpc-languages": r"compat/messaging/test_grpc_page.py",
     "grpc-clients": r"compat/(messaging|proxies)/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
+    "model": r"model/",
     "compose": r"integration/operations/",
     "hosts": r"integration/hosts/",
     "kubernetes": r"integration/kubernetes/",
