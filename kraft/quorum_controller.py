@@ -456,8 +456,7 @@ class QuorumController:
         assert isinstance(reply, HeartbeatReply), reply
         now_ms = self._now_ms()
         self._clocks.record_clock(request.node_id, request.wall_ms, now_ms)
-        live = [each.node_id for each in self._pending.brokers.values() if not each.fenced]
-        found = self._clocks.compare(live, now_ms)
+        found = self._clocks.compare(self._pending.brokers, now_ms)
         return msgspec.structs.replace(
             reply,
             median_ms=found.median_ms,

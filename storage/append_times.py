@@ -27,7 +27,7 @@ def of_rescanned(segment: Segment, saved: LogCheckpoint | None, now_ms: int) -> 
     """Return the last append time of a segment without index files."""
     if saved is None or saved.segment != (segment.name.sequence, segment.name.revision):
         return now_ms
-    return min(saved.last_append_ms, now_ms) if segment.size <= saved.position else now_ms
+    return saved.last_append_ms if segment.size <= saved.position else now_ms
 
 
 def set_creation_times(segments: Sequence[Segment], saved: LogCheckpoint | None, now_ms: int) -> None:

@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from typing import Protocol
 
+from ottla.callbacks import Callbacks
 from ottla.clock import real_time
 from ottla.cluster.clocks.corrected_time import CorrectedTime
 from ottla.cluster.clocks.loop_clock import EventLoopTime, LoopClock
@@ -44,6 +45,10 @@ class ClusterClock(LoopClock):
         self._judged = CorrectedTime()
         self._judged_ms = self._correction_ms = 0
         self._has_warned = False
+        self.is_compared = False
+        """Whether this clock has been compared with another one, or the cluster has no other."""
+        self.on_compared: Callbacks[()] = Callbacks()
+        """Runs once, when `is_compared` becomes true."""
 
     def wall_ms(self) -> int:
         """Return the time for record timestamps and retention, in ms since the epoch."""
@@ -51,6 +56,10 @@ class ClusterClock(LoopClock):
         if 0 <= shown_ms - self._judged_ms < JUDGED_FOR_MS:
             return shown_ms + self._correction_ms
         return self._correct_time(shown_ms)
+
+    def earliest_ms(self) -> int:
+        """Return the earliest time that it may be. It is before `wall_ms` while clocks differ without a majority."""
+        return self.wall_ms() - self._judged.uncertain_ms
 
     def _correct_time(self, shown_ms: int) -> int:
         found_ms = self._judged.read(shown_ms, self.now_ms())
@@ -69,9 +78,12 @@ class ClusterClock(LoopClock):
         if now_ms - asked_ms > SLOW_ANSWER_MS:
             return
         self.off_ms = reply.clocks_off_ms
-        self._judged.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone)
-        self._correct_time(self.shown_ms())
         off_ms = self.off_ms.get(node_id, 0)
+        self._judged.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone, off_ms=off_ms)
+        self._correct_time(self.shown_ms())
+        if not self.is_compared and (reply.alone or off_ms or reply.median_ms >= 0):
+            self.is_compared = True
+            self.on_compared.run()
         if off_ms and not self._has_warned:
             log.warning(
                 "this node's clock differs from the others': set it (chronyc makestep); until then this node deletes "
@@ -81,3 +93,20 @@ class ClusterClock(LoopClock):
         elif self._has_warned and not off_ms:
             log.info("this node's clock agrees with the others' again")
         self._has_warned = bool(off_ms)
+
+
+class EarliestClock(LoopClock):
+    """A view of a broker's clock for deadlines that must not pass early: delays, and the expiry of records."""
+
+    def __init__(self, clock: ClusterClock) -> None:
+        super().__init__()
+        self._clock = clock
+
+    def wall_ms(self) -> int:
+        """Return the earliest time that it may be, in ms since the epoch."""
+        return self._clock.earliest_ms()
+
+    @property
+    def may_delete(self) -> bool:
+        """Whether records may be deleted because of their age."""
+        return self._clock.may_delete

@@ -20,7 +20,15 @@ class CorrectedTime:
         """Whether the clock is correct, as far as the broker can know. Only then may records be deleted because of
         their age.
         """
+        self.uncertain_ms = 0
+        """By how much the time may be too late. Without a majority, a broker uses the latest clock for its timestamps:
+        one that is too late keeps records too long, but one that is too early would delete them too soon.
+        """
         self._believed: int | None = None
+        self._was_confirmed = False
+        """Whether a majority has told this process the time, so that it need not rely on any clock."""
+        self._is_undisputed = False
+        self._behind_ms = 0
         self._median: int | None = None
         self._lowest = self._highest = 0
         self._alone = False
@@ -36,24 +44,29 @@ class CorrectedTime:
         if self._median is not None:
             self.agrees, self._believed = False, self._median
         else:
-            self.agrees = self._is_steady(shown, now_ms) and self._alone
+            self.agrees = self._is_steady(shown, now_ms) and self._is_undisputed
             assert self._believed is not None
             if self._alone:
-                # A timestamp that is too late keeps records too long; one that is too early would delete them too soon.
                 return now_ms + max(shown, self._believed)
         assert self._believed is not None
-        return now_ms + self._believed
+        return now_ms + self._believed + self._behind_ms
 
-    def compared(self, median_ms: int, wall_ms: int, now_ms: int, *, alone: bool) -> None:
+    def compared(self, median_ms: int, wall_ms: int, now_ms: int, *, alone: bool, off_ms: int = 0) -> None:
         """Process the median of all clocks, which the controller has sent. It is -1 if the clocks disagree, or if the
-        controller does not know it yet.
+        controller does not know it yet. off_ms: how far this broker's clock is ahead of one that disagrees.
         """
         self._alone = alone
         self._median, self._lowest, self._highest = None, 0, 0
         if median_ms >= 0:
             self._median = median = median_ms - now_ms
             self._lowest, self._highest = median - DIFFERS_MS, median + DIFFERS_MS
+            self._was_confirmed, self._behind_ms, self.uncertain_ms = True, 0, 0
+        self._is_undisputed = alone or (self._was_confirmed and not off_ms)
         self.read(wall_ms, now_ms)
+        if off_ms and not self._was_confirmed:
+            assert self._believed is not None
+            other_ms = wall_ms - off_ms - now_ms - self._believed
+            self._behind_ms, self.uncertain_ms = max(other_ms, 0), abs(other_ms)
 
     def _is_steady(self, shown: int, now_ms: int) -> bool:
         """Whether the clock has continued without a jump."""

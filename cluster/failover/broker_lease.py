@@ -29,6 +29,8 @@ ASKING_MAX = 4
 """The maximum number of unanswered heartbeats. When a busy controller answers slowly, the next heartbeat does not wait
 for the answer, which still renews the lease.
 """
+CLOCKS_WAIT_MS = 2000
+"""How long a broker waits for another one to compare clocks with. Any other voter sends a heartbeat sooner."""
 URGENT_S = 0.05
 """The heartbeat interval of a broker that waits to be unfenced or to finish a controlled shutdown."""
 
@@ -59,6 +61,7 @@ class BrokerLease:
         """Runs with the new value of `in_service`."""
         self.on_registration: Callbacks[()] = Callbacks()
         """Runs when the broker has a new broker epoch."""
+        clock.on_compared.add(self.renew_soon)
         self.is_only_voter: Callable[[], bool] = lambda: False
         """Returns whether this node is the active controller of a quorum without other voters."""
         self._controller = controller
@@ -73,6 +76,7 @@ class BrokerLease:
         # The end of the lease, as currently known.
         self._end_ms = -1
         self._deposed_ms: int | None = None
+        self._registered_ms = 0
         # When this broker last changed its wish to be fenced: answers to earlier heartbeats do not reflect it.
         self._wished_ms = -1
         self._fenced = True
@@ -224,6 +228,11 @@ class BrokerLease:
         return self._gave_up or self._behind or self.is_disk_stalled
 
     @property
+    def _awaits_other_clocks(self) -> bool:
+        """Whether this broker stays fenced after its start, because it would date records by an unchecked clock."""
+        return self._fenced and not self._clock.is_compared and self._now_ms() < self._registered_ms + CLOCKS_WAIT_MS
+
+    @property
     def _leaving(self) -> bool:
         return self._phase is _Phase.LEAVING
 
@@ -300,6 +309,7 @@ class BrokerLease:
             assert isinstance(reply, BrokerRegistered), reply
             is_new_epoch = self._incarnation.broker_epoch != reply.broker_epoch
             self._incarnation.broker_epoch = reply.broker_epoch
+            self._registered_ms = self._now_ms()
             self.registered.set()
             log.info("registered", broker_epoch=reply.broker_epoch, cluster_id=reply.cluster_id)
             if is_new_epoch:
@@ -312,7 +322,7 @@ class BrokerLease:
             broker_epoch=self._incarnation.broker_epoch,
             metadata_offset=self._metadata.image.offset,
             wants_shutdown=self._leaving,
-            wants_fence=self._wants_fence,
+            wants_fence=self._wants_fence or self._awaits_other_clocks,
             full=self.is_disk_full,
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,

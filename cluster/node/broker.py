@@ -8,7 +8,7 @@ import random
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ottla.cluster.clocks.cluster_clock import ClusterClock, SystemClock
+from ottla.cluster.clocks.cluster_clock import ClusterClock, EarliestClock, SystemClock
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
@@ -408,9 +408,10 @@ class Broker:
             self.authorizer,
             settings,
         )
-        self.delay_leader = DelayLeader(self.replicas, self.partitions, self.clock, self.metadata)
+        clock = EarliestClock(self.clock)
+        self.delay_leader = DelayLeader(self.replicas, self.partitions, clock, self.metadata)
         self.delays = DelayService(
-            self.delay_leader, self.publish, self.admin, self.rpc, self.clock, settings, self.partitions
+            self.delay_leader, self.publish, self.admin, self.rpc, clock, settings, self.partitions
         )
         self.atomic_publish = AtomicPublishService(
             self.publish, self.transaction_coordinators, self.transaction_location, self.rpc
@@ -428,7 +429,7 @@ class Broker:
             leaders,
             self.fetch,
             self.publish,
-            self.clock,
+            EarliestClock(self.clock),
             self.environment.rng,
             JoinLimiter(),
             ServiceEpoch(self.admin),
@@ -465,6 +466,7 @@ class Broker:
         self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
         self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
         self.follower.on_roles.add(self.transaction_coordinators.runtime.roles_changed)
+        self.clock.on_compared.add(self.housekeeping.correct_times)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)
         self.lease.on_end.add(self.coordinators.lease_ended)

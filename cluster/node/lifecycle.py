@@ -64,7 +64,8 @@ class Lifecycle:
         broker = self._broker
         await broker.environment.network.close_network()
         await broker.replicas.save_high_watermarks()
-        await broker.directory.close_directory()
+        # After a crash, the start has dated the last records by a clock that may be wrong: the next one does it again.
+        await broker.directory.close_directory(clean=broker.directory.was_clean or broker.clock.is_compared)
 
     def stop(self) -> None:
         """Request a controlled shutdown: leaderships move first."""

@@ -95,16 +95,16 @@ class Housekeeping:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""
         now_ms, may_delete = self._clock.wall_ms(), self._clock.may_delete
         if may_delete:
-            self._correct_times(now_ms)
+            self.correct_times()
         return now_ms, may_delete
 
-    def _correct_times(self, now_wall_ms: int) -> None:
+    def correct_times(self) -> None:
         """Correct the recorded times after the clock was set, so that nothing counts as older than it is."""
-        behind = self._noted.behind(self._clock.now_ms(), now_wall_ms)
+        behind = self._noted.behind(self._clock.now_ms(), self._clock.wall_ms())
         if behind is not None:
             log.info("the clock was behind", seconds=behind.by_ms // 1000)
-            for partition in self._replicas.partitions.values():
-                partition.log.correct_times(*behind)
+            for opened in self._replicas.open_logs:
+                opened.correct_times(*behind)
 
     @contextmanager
     def _reporting_errors(self, partition: Partition) -> Iterator[None]:

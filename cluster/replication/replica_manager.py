@@ -73,6 +73,8 @@ class ReplicaManager:
         self._truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
         self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
+        self.open_logs = directory.logs.values()
+        """Also those that have no role yet."""
         self._high_watermarks = StoredHighWatermarks(directory, incarnation, self.partitions)
         self.save_high_watermarks = self._high_watermarks.save_high_watermarks
         self.find_lost_logs = self._high_watermarks.find_lost_logs

@@ -146,6 +146,10 @@ def missing(cluster: pb.DescribeClusterResponse, topics: Sequence[pb.Topic]) -> 
 
 def _remedy(partition: pb.Partition, down: Container[int]) -> str:
     """Say what a partition without a leader waits for."""
+    live = [str(replica) for replica in partition.elr if replica not in down]
+    if len(live) == 1 < len(partition.elr):
+        others = " or ".join(str(replica) for replica in partition.elr if replica in down)
+        return f"node {live[0]} has restarted: waiting up to eligible.leader.wait.ms for node {others}, to compare logs"
     if complete := [*partition.isr, *partition.elr]:
         return f"waiting for node {' or '.join(map(str, complete))}, which has all records"
     if absent := [str(replica) for replica in partition.replicas if replica in down]:

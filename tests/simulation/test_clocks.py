@@ -15,6 +15,8 @@ from ottla.records.record import BatchBuilder
 from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
+from tests.simulation.object_storage.backed_up import numbered
+from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
@@ -233,5 +235,60 @@ def test_setting_the_clocks_expires_nothing(nodes: int, days: int, monkeypatch: 
         assert starts(cluster) == {0}
         assert positions(await serving(cluster), "idle", 1) == {0: 7}
         await cluster.stop()
+
+    simulate(run())
+
+
+async def outage_with_a_wrong_clock(cluster: ReplicatedTopic, days: int) -> None:
+    """All nodes lose power. Node 1 returns with a wrong clock, and node 3 stays down, so there is no majority."""
+    await cluster.kill(3)
+    await cluster.until_in_sync(1, 2)
+    await cluster.cut_power(1, 2)
+    cluster.node(1).clock_off_ms = days * DAY_MS
+    await cluster.start(1, 2)
+    await cluster.until_in_sync(1, 2)
+
+
+@pytest.mark.parametrize("days", [-30, 30])
+@pytest.mark.parametrize("seed", range(3))
+def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
+    seed: int, days: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(coordinators, "EXPIRY_CHECK_S", 1.0)
+
+    async def run() -> None:
+        async with replicated_topic((1, 2, 3), seed=seed) as cluster:
+            await cluster.fill(range(10))
+            await cluster.commit_offset(1)
+            await outage_with_a_wrong_clock(cluster, days)
+            assert cluster.registration.leader == 1
+            await cluster.fill(range(10, 20))
+            await cluster.commit_offset(7)
+            for broker in cluster.brokers():
+                assert broker.clock.earliest_ms() - DIFFERS_MS < cluster.wall_ms() < broker.clock.wall_ms() + DIFFERS_MS
+            await cluster.node(1).leave()
+            cluster.node(1).clock_off_ms = 0
+            await cluster.start(1, 3)
+            await asyncio.sleep(5.0)
+            assert (await cluster.read(), starts(cluster), await cluster.offset()) == (numbered(range(20)), {0}, 7)
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("has_crashed", [True, False])
+def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_logs(has_crashed: bool) -> None:
+    async def run() -> None:
+        async with replicated_topic((1, 2, 3)) as cluster:
+            await cluster.fill(range(10))
+            await (cluster.kill(1) if has_crashed else cluster.node(1).leave())
+            await cluster.kill(2, 3)
+            cluster.node(1).clock_off_ms = -30 * DAY_MS
+            cluster.node(1).start()
+            await asyncio.sleep(2.0)
+            await cluster.node(1).leave()
+            cluster.node(1).clock_off_ms = 0
+            await cluster.start(1, 2, 3)
+            await asyncio.sleep(5.0)
+            assert starts(cluster) == {0}
 
     simulate(run())

@@ -130,9 +130,11 @@ def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
                 await producer.send("aborted")
                 await compact(cluster, 1)
                 await producer.end(commit=False)
+                await compact(cluster, 1)
                 await producer.add(0)
                 await producer.end(commit=True)
                 await compact(cluster, 5)
+                assert cluster.replica_on(3).log.purged_offset > cluster.replica_on(2).log.purged_offset
                 await cluster.node(1).lose_folder()
                 cluster.node(2).disk.evict(1.0)
                 await cluster.start(1)
@@ -149,6 +151,7 @@ def test_a_replica_copies_again_if_it_has_compacted_for_records_that_an_unclean_
         async with replicated_topic((1, 2), COMPACTED | {"min.insync.replicas": "1"}) as cluster:
             await compact(cluster, 1)
             await cluster.write("survives")
+            await cluster.write("last", key="next")
             await cluster.kill(2)
             await cluster.until_in_sync(1)
             await cluster.write("lost")
@@ -158,7 +161,7 @@ def test_a_replica_copies_again_if_it_has_compacted_for_records_that_an_unclean_
             await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
             await cluster.change(ElectLeaders(unclean=True))
             await cluster.start(1)
-            assert await values_on(cluster, 1, 2) == {b"k": b"survives"}
+            assert await values_on(cluster, 1, 2) == {b"k": b"survives", b"next": b"last"}
             assert len(cluster.folders(1, STRAY_SUFFIX)) == 1
 
     simulate(run())

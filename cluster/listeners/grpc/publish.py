@@ -110,7 +110,7 @@ class GrpcPublish:
         """
         check_publish(request)
         now_ms = self._now_wall_ms()
-        due = due_of(request, now_ms)
+        due = due_of(request, self._delays.clock.wall_ms())
         partitions = await self._handler.partitions(caller, request.topic)
         if not is_large(request, len(request.records)):
             found = _packed(caller, request, partitions, now_ms, due)

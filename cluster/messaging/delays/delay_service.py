@@ -97,6 +97,7 @@ class DelayService:
         self._leader = leader
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
         self._reused_ids = ReusedIds(partitions, admin, peers)
+        self.clock = clock
         context = DeliveryContext(publish, EarlierAppends(partitions, admin, peers), self._reused_ids, admin, clock)
         self._deliverer = DueRecordSender(leader, context)
         self._admin = admin

@@ -39,14 +39,14 @@ class BrokerClocks:
         if wall_ms >= 0:
             self._heard[node_id] = wall_ms - now_ms, now_ms
 
-    def compare(self, live: Collection[int], now_ms: int) -> Comparison:
-        """Compare the clocks. live: the unfenced brokers. Brokers without a recent heartbeat do not count."""
-        if len(live) <= 1:
+    def compare(self, brokers: Collection[int], now_ms: int) -> Comparison:
+        """Compare the clocks. brokers: the registered ones. Those without a recent heartbeat do not count."""
+        if len(brokers) <= 1:
             return Comparison(-1, {}, alone=True)
         clocks = {
             node_id: offset
             for node_id, (offset, heard_ms) in self._heard.items()
-            if node_id in live and now_ms - heard_ms <= FRESH_MS
+            if node_id in brokers and now_ms - heard_ms <= FRESH_MS
         }
         if len(clocks) <= 1:
             return Comparison(-1, {}, alone=False)

@@ -1,5 +1,7 @@
 """The time that a broker uses."""
 
+import pytest
+
 from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
 from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 
@@ -22,9 +24,9 @@ def test_the_local_clock_is_used_only_while_the_majority_agrees() -> None:
 def test_time_continues_steadily_when_clocks_disagree() -> None:
     time = CorrectedTime()
     time.compared(NOON_MS, NOON_MS, 0, alone=False)
-    time.compared(-1, NOON_MS + DAY_MS, 100, alone=False)
+    time.compared(-1, NOON_MS + DAY_MS, 100, alone=False, off_ms=DAY_MS)
     assert (time.read(NOON_MS + DAY_MS, 100), time.agrees) == (NOON_MS + 100, False)
-    time.compared(-1, NOON_MS + 200, 200, alone=False)
+    time.compared(-1, NOON_MS + 200, 200, alone=False, off_ms=-DAY_MS)
     assert (time.read(NOON_MS + 200, 200), time.agrees) == (NOON_MS + 200, False)
 
 
@@ -55,3 +57,21 @@ def test_a_clock_that_is_slewed_is_followed() -> None:
     for minute in range(1, 100):
         now_ms, shown_ms = 60_000 * minute, NOON_MS + 60_000 * minute + minute * DIFFERS_MS // 2
         assert (time.read(shown_ms, now_ms), time.agrees) == (shown_ms, True)
+
+
+@pytest.mark.parametrize("off_ms", [-DAY_MS, DAY_MS])
+def test_without_a_majority_a_new_process_uses_the_later_clock(off_ms: int) -> None:
+    time = CorrectedTime()
+    time.compared(-1, NOON_MS, 0, alone=False, off_ms=off_ms)
+    assert (time.read(NOON_MS, 0), time.uncertain_ms, time.agrees) == (max(NOON_MS, NOON_MS - off_ms), DAY_MS, False)
+    time.compared(NOON_MS, NOON_MS, 0, alone=False)
+    assert (time.read(NOON_MS, 0), time.uncertain_ms, time.agrees) == (NOON_MS, 0, True)
+
+
+def test_the_last_live_broker_trusts_its_clock_only_if_others_have_confirmed_it() -> None:
+    time = CorrectedTime()
+    time.compared(-1, NOON_MS, 0, alone=False)
+    assert not time.agrees
+    time.compared(NOON_MS, NOON_MS, 0, alone=False)
+    time.compared(-1, NOON_MS, 0, alone=False)
+    assert time.agrees

@@ -93,11 +93,13 @@ def run(work: Work) -> None:
 
 
 def made(controller: Controller) -> BrokerLease:
+    clock = ClusterClock(LocalSystemClock())
+    clock.is_compared = True
     lease = BrokerLease(
         controller,  # type: ignore[arg-type]
         controller,  # type: ignore[arg-type]
         MetadataCache(MetadataImage(offset=7)),
-        ClusterClock(LocalSystemClock()),
+        clock,
         heartbeat_interval_ms=HEARTBEAT_MS,
         session_timeout_ms=SESSION_MS,
         suspect_ms=HEARTBEAT_MS,

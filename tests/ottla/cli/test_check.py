@@ -64,6 +64,11 @@ def test_all_problems_are_listed_by_severity() -> None:
         "there is no leader for t-4 (every replica may lack records: it needs an unclean election or recovery)",
         "a replica is missing in t-0, t-1, t-3 and 1 more",
     ]
+    restarted = pb.Topic(name="t", partitions=[pb.Partition(leader_id=-1, replicas=[1, 2], elr=[1, 2])])
+    assert (
+        "there is no leader for t-0 (node 1 has restarted: waiting up to eligible.leader.wait.ms for node 2, "
+        "to compare logs)"
+    ) in missing(pb.DescribeClusterResponse(brokers=brokers), [restarted])
 
 
 def test_the_cause_is_reported_although_the_last_check_was_cut_short(monkeypatch: pytest.MonkeyPatch) -> None:
