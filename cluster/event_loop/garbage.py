@@ -23,7 +23,7 @@ LONG_S = 0.0007
 UNFREEZE_S = 3600.0
 """Longest time between two collections of all objects, including the frozen ones."""
 FORGIVE_OBJECTS = 1_000_000
-"""This many additional frozen objects cause an earlier full collection: some 200 MB if all of them are garbage."""
+"""This many additional objects, half of them frozen, cause an earlier full collection: some 200 MB of garbage."""
 FULL = 2
 
 
@@ -81,7 +81,7 @@ class CollectionPauses:
             return False
         # The new blocks may be strings and numbers. Counting takes a tenth of a second.
         self._fewest_blocks = blocks
-        return self._collector.get_freeze_count() > self._first_frozen + FORGIVE_OBJECTS
+        return self._collector.get_freeze_count() > self._first_frozen + FORGIVE_OBJECTS // 2
 
 
 def keep_pauses_short() -> None:

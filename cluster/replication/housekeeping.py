@@ -142,9 +142,9 @@ class Housekeeping:
 
     async def _compact(self, partition: Partition, now_ms: int) -> None:
         end_offset = partition.high_watermark
+        if partition.is_compaction_paused or partition.remote.is_downloading:
+            return
         if partition.uses_object_store:
-            if partition.is_compaction_paused or partition.remote.is_downloading:
-                return
             # Otherwise the backup could miss a tombstone, or the value that a key has at a restore point.
             end_offset = min(end_offset, partition.uploaded_offset)
         registration = self._metadata.image.partition(*partition.identity)

@@ -67,7 +67,7 @@ def test_many_frozen_objects_cause_an_earlier_full_scan() -> None:
     process.collect(0.1)
     for _ in range(3):
         process.collect(0.1)
-    assert process.did == ["freeze"] * 3 + ["unfreeze", "freeze", "freeze"]
+    assert process.did == ["freeze"] * 2 + ["unfreeze"] + ["freeze"] * 3
 
 
 def test_freed_objects_do_not_count_as_frozen() -> None:
