@@ -198,11 +198,13 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
     role: str
     nodes: tuple[int, ...]
     evidence: str = ""
+    lasting: bool = False
+    """The service must become normal again while the fault lasts."""
 
     def __str__(self) -> str:
         role = "" if self.role.startswith(("any", "all", "node")) else f" ({self.role.replace(':', ' of partition ')})"
         nodes = f"node{'s' * (len(self.nodes) > 1)} {', '.join(map(str, self.nodes))}"
-        return f"{self.kind} on {nodes}{role} at {self.start:.1f} s"
+        return f"{'lasting ' * self.lasting}{self.kind} on {nodes}{role} at {self.start:.1f} s"
 
 
 class PartitionObserved(HistoryEvent, frozen=True, tag="partition"):
@@ -232,7 +234,9 @@ class HostObserved(HistoryEvent, frozen=True, tag="host"):
 class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
     """The test saw an anomaly that no client operation shows, such as a node that ended by itself."""
 
-    name: Literal["crash", "invariant", "no-recovery", "app-check"]
+    name: Literal[
+        "crash", "invariant", "no-recovery", "app-check", "unrepaired", "wrong-read", "wrong-restore", "judged-slow"
+    ]
     text: str
 
 

@@ -4,15 +4,17 @@ import asyncio
 import random
 from contextlib import suppress
 
-from ottla.chaos.history import ControllerObserved, PartitionObserved
+from ottla.chaos.history import ControllerObserved, PartitionObserved, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
+from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 PARTITIONS_EVERY_S = 0.05
 CONTROLLER_EVERY_S = 0.2
+SLOW_NODES_EVERY_S, SLOW_NODES_TIMEOUT_S = 1.0, 4.0
 
 
 class ClusterObserver:
@@ -32,8 +34,11 @@ class ClusterObserver:
         self.other_topics: list[str] = []
         """Topics that clients use, and that must be in sync if they exist."""
         self.transaction_topics: list[str] = []
+        self.storage_topics: list[str] = []
         self.transaction_inputs: dict[str, tuple[str, int]] = {}
         """The topic and partition that each transactional id processes."""
+        self.hosts: list[tuple[int, ...]] = []
+        """The nodes of each host, the voter first. Empty if unknown."""
         self._sources: list[int] = []
         self._under_replicated_before: set[str] | None = None
 
@@ -42,9 +47,33 @@ class ClusterObserver:
         """Whether the leader of the metadata quorum is not one of the brokers, as is usual for Apache Kafka."""
         return self._controller >= 0 and self._controller not in self._target.ids
 
+    @property
+    def controller(self) -> int:
+        """The latest known leader of the metadata quorum, or -1."""
+        return self._controller
+
     async def run(self) -> None:
         """Observe until cancelled."""
         await run_until_first_ends(self._follow_partitions(), self._follow_controller())
+
+    async def report_slow_nodes(self) -> None:
+        """Record each node that the cluster judges to be slow, until cancelled. A judgement lasts 10 s or longer."""
+        reported: set[int] = set()
+        async with Admin(self._target.grpc) as admin:
+            while True:
+                # Faults make requests fail; the next round asks again.
+                with suppress(ClientError, TimeoutError):
+                    async with asyncio.timeout(SLOW_NODES_TIMEOUT_S):
+                        brokers = (await admin.describe_cluster()).brokers
+                    for broker in brokers:
+                        reasons = [
+                            fault.description for fault in broker.degradations if fault.reason.startswith("slow")
+                        ]
+                        if reasons and broker.node_id not in reported:
+                            reported.add(broker.node_id)
+                            text = f"the cluster judged node {broker.node_id} to be slow: {reasons[0]}"
+                            self._recorder.record(ViolationObserved(self._recorder.now(), "judged-slow", text))
+                await asyncio.sleep(SLOW_NODES_EVERY_S)
 
     def _source(self) -> int:
         """Return the node to ask. It stays the same while it has no fault, so that the metadata does not go back."""
@@ -77,12 +106,14 @@ class ClusterObserver:
             await asyncio.sleep(CONTROLLER_EVERY_S)
 
     async def nodes_with_role(self, role: str, rng: random.Random) -> tuple[int, ...]:
-        """Return one node that has a role now, or all nodes for "all". Returns none if no node has it."""
+        """Return one node that has a role now, or the nodes of "all" or a "host". Returns none if no node has it."""
         name, _, number = role.partition(":")
         candidates = self._target.ids
         match name:
             case "all":
                 return candidates
+            case "host":
+                return rng.choice(self.hosts)
             case "node":
                 candidates = (int(number),)
             case "controller":
@@ -119,10 +150,11 @@ class ClusterObserver:
         return problem
 
     async def _problem(self) -> str:
+        others = *self.transaction_topics, *self.storage_topics, *self.other_topics
         for node in self._target.ids:
             if not self._target.has_joined(node):
                 return f"node {node} has not joined the cluster"
-            for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, *self.transaction_topics, *self.other_topics):
+            for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, *others):
                 try:
                     found = await self._target.admin.layouts(node, topic)
                 except ClientError as error:

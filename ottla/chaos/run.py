@@ -1,18 +1,24 @@
 """One chaos test, from the start of its cluster to the end of its history."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 
 from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
 from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
+from ottla.chaos.faults.replicas import DamageReplica
+from ottla.chaos.final_checks import FinalChecks
 from ottla.chaos.history import ClientsReady, RunAborted, RunStarted
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.storage.restores import RestoreCheck
+from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
 from ottla.concurrency import run_uncancelled
@@ -30,18 +36,28 @@ class ChaosRun:
     def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
         """topic: a name that is not in use; it also starts the names of the groups. Raises ChaosError."""
         assert scenario.seed is not None
+        if (scenario.simulator or scenario.features) and not isinstance(target, SimulatedTarget):
+            raise ChaosError(f"the scenario {scenario.name} has [simulator] or [[features]]: use `ottla simulate`")
         self.scenario = scenario
         self._target = target
         self._topic = topic
         self._plan = plan_faults(scenario, scenario.seed)
         check_supported(self._plan, target)
         self.recorder = HistoryRecorder()
-        self.clients = WorkloadClients(scenario.workload, target, topic, scenario.seed, self.recorder)
+        large_records = scenario.simulator is not None and scenario.simulator.large_records
+        self.clients = WorkloadClients(
+            scenario.workload, target, topic, scenario.seed, self.recorder, large_records=large_records
+        )
+        self._storage = StorageClients(scenario.storage, target, topic, scenario.seed, self.recorder)
         self._app = AppUnderTest(scenario.app, target, scenario.seed, self.recorder) if scenario.app else None
         self._transactions: TransactionClients | None = None
         if scenario.transactions is not None:
             self._transactions = TransactionClients(scenario.transactions, target, topic, scenario.seed, self.recorder)
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
+        self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
+        self._restores: RestoreCheck | None = None
+        if isinstance(target, SimulatedTarget) and target.cluster.options.restores:
+            self._restores = RestoreCheck(scenario, target, topic, self._storage, self.recorder)
         self.phase = "waiting for the cluster"
         self.ready_at: float | None = None
         """When all clients had begun to work."""
@@ -56,7 +72,7 @@ class ChaosRun:
             try:
                 await target.open()
             finally:
-                watches = (*target.watches, "no-recovery", *(self._app.watches if self._app else ()))
+                watches = tuple(self._watches())
                 planned = count_in_time(self._plan, self.scenario)
                 recorder.record(
                     RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}, planned)
@@ -68,6 +84,17 @@ class ChaosRun:
         finally:
             await run_uncancelled(self._clean_up())
 
+    def _watches(self) -> Iterator[str]:
+        yield from (*self._target.watches, "no-recovery", *(self._app.watches if self._app else ()))
+        if self.scenario.guarantees.no_slow_nodes and self._target.grpc:
+            yield "judged-slow"
+        if self._storage.topics:
+            yield "wrong-read"
+        if self._restores is not None:
+            yield "wrong-restore"
+        if any(isinstance(KINDS[fault.kind], DamageReplica) for fault in self._plan):
+            yield "unrepaired"
+
     async def _clean_up(self) -> None:
         self.phase = "cleaning up"
         if self._has_topic and not isinstance(self._target, OwnedTarget):
@@ -76,7 +103,9 @@ class ChaosRun:
 
     async def _run_phases(self) -> None:
         async with asyncio.TaskGroup() as tasks:
-            watching = tasks.create_task(self._target.watch(self.recorder)), tasks.create_task(self.observer.run())
+            watching = [tasks.create_task(self._target.watch(self.recorder)), tasks.create_task(self.observer.run())]
+            if "judged-slow" in self._watches():
+                watching.append(tasks.create_task(self.observer.report_slow_nodes()))
             await self._create_topic()
             self.phase = "starting clients"
             if self._app is not None:
@@ -86,18 +115,34 @@ class ChaosRun:
             if self._transactions is not None:
                 await self._transactions.start_transactions(tasks, START_TIMEOUT_S)
                 self.observer.transaction_inputs = self._transactions.inputs
+            self._storage.start_storage(tasks)
             self.phase, self.ready_at = "injecting faults", self.recorder.now()
             self.recorder.record(ClientsReady(self.ready_at))
-            if not await Nemesis(self.scenario, self._target, self.observer, self.recorder).inject_faults(self._plan):
-                raise ChaosError("the state of the nodes is unknown, so the log was not read")
+            await self._inject_faults(tasks)
             self.phase = "reading the log"
             if self._transactions is not None:
                 await self._transactions.finish_transactions(tasks, self.scenario.guarantees.recovery_seconds)
+            await self._storage.finish_storage(self.scenario.guarantees.recovery_seconds)
             await self.clients.finish_clients(self.scenario.guarantees.recovery_seconds)
             if self._app is not None:
                 await self._app.finish_app(self.scenario.guarantees.recovery_seconds)
+            if self._restores is not None:
+                await self._restores.end_backups()
+            if self.scenario.simulator is not None and isinstance(self._target, SimulatedTarget):
+                await FinalChecks(self.scenario, self._target, self.observer, self.recorder).run(len(self._plan))
             for task in watching:
                 task.cancel()
+        if self._restores is not None:
+            await self._target.close()
+            await self._restores.check_restores()
+
+    async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
+        target = self._target
+        disturbing = tasks.create_task(target.disturb()) if isinstance(target, SimulatedTarget) else None
+        if not await Nemesis(self.scenario, target, self.observer, self.recorder).inject_faults(self._plan):
+            raise ChaosError("the state of the nodes is unknown, so the log was not read")
+        if disturbing is not None:
+            disturbing.cancel()
 
     def _retry_logs(self) -> list[str]:
         return [topic_names.retry_log(each, self._topic) for each in sorted(self.clients.groups)]
@@ -110,6 +155,8 @@ class ChaosRun:
         if self._transactions is not None:
             await self._transactions.create_topics(replicas, config)
             self.observer.transaction_topics = [*self._transactions.topics.partition_counts]
+        await self._storage.create_topics(replicas, config)
+        self.observer.storage_topics = [*self._storage.topics]
         await self._target.admin.create_topic(
             self._topic, workload.partitions, replicas, config | workload.topic_config
         )

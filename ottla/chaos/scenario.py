@@ -1,7 +1,7 @@
 """A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/chaos.md)."""
 
 import random
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 import msgspec
 from msgspec import Meta
@@ -11,6 +11,11 @@ RECORDS_MAX = 5_000_000
 """The checkers keep a whole history in memory, about a kilobyte for each record."""
 TRANSACTION_RECORDS = 4
 AMOUNT_MIN = 0.001
+BASELINE_S = 3.0
+"""The healthy time before a lasting fault, in which the normal latency is measured."""
+ADAPTATION_S = 10.0
+"""So long after the start of a lasting fault, the service must be normal again."""
+LASTING_MIN_S = ADAPTATION_S + 4
 
 Seconds = Annotated[float, Meta(gt=0, le=86_400)]
 ProducerKind = Literal["grpc", "grpc-plain", "grpc-acks-1", "kafka", "kafka-plain", "kafka-acks-1", "publish"]
@@ -19,7 +24,9 @@ MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
 Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
 """What a processor plans to do with a transaction; docs/chaos.md describes each."""
-_PLAIN_ROLES = "any|all|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
+StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
+ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
+_PLAIN_ROLES = "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
 NodeRole = Annotated[str, Meta(pattern=rf"^({_PLAIN_ROLES}|(leader|follower)(:\d{{1,3}})?|node:\d{{1,9}})$")]
 
 
@@ -114,6 +121,48 @@ class TransactionWorkload(_Section, frozen=True):
     topic_config: dict[str, str] = {}
 
 
+class StorageWorkload(_Section, frozen=True):
+    """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
+
+    topics: tuple[StorageTopic, ...] = ()
+    """The kinds of topics; docs/chaos.md describes each."""
+    rate: Annotated[float, Meta(ge=0.05, le=1000)] = 3
+    """The most records per second of each client, on average."""
+
+
+class SimulatorOptions(_Section, frozen=True):
+    """What only the simulator can do. With this table, a run ends with a scrub and with a check of the idle cluster."""
+
+    yield_chance: Annotated[float, Meta(ge=0, le=1)] = 0.0
+    """How often long work of a node yields to the event loop where it may."""
+    large_records: bool = False
+    """The producers `grpc` and `kafka` send compressed records that are too large to decode on the event loop."""
+    hosts: Annotated[int, Meta(ge=3, le=9)] | None = None
+    """The nodes share so many hosts, and the first node of each host votes."""
+    safe_stop_seconds: Annotated[float, Meta(ge=0, le=600)] = 0.0
+    """How long a node that shuts down waits until the cluster can spare it."""
+    cold_reads: bool = False
+    """Files leave the page cache again and again."""
+    flaky_store: bool = False
+    """The object store is slow, loses requests, and has outages."""
+    restores: Annotated[int, Meta(ge=0, le=10)] = 0
+    """How many restore points are restored into new clusters at the end."""
+    idle_faults: tuple[str, ...] = ()
+    """Kinds of faults. One of them lasts while the idle cluster is checked."""
+
+
+class Feature(_Section, frozen=True):
+    """A part of a scenario that only some seeds have."""
+
+    name: str
+    chance: Annotated[float, Meta(ge=0, le=1)]
+    """The share of the seeds that have it, among those with the required feature."""
+    adds: dict[str, Any]
+    """Keys and tables of a scenario. Tables are merged, lists are appended, and other values are replaced."""
+    requires: str = ""
+    """The name of an earlier feature."""
+
+
 class FaultRule(_Section, frozen=True):
     """Faults to inject: each kind on each role.
 
@@ -129,8 +178,16 @@ class FaultRule(_Section, frozen=True):
     seed: int | None = None
     amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None
     files: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
+    damage: ReplicaDamage | None = None
+    """What a fault does to a replica; by default the seed decides."""
+    once: bool = False
+    """Inject only one of the kinds on one of the roles, at a time that the seed decides."""
+    lasting: bool = False
+    """The fault begins in a healthy cluster, whose service must become normal again while the fault lasts."""
 
     def __post_init__(self) -> None:
+        if self.lasting and (self.seconds < LASTING_MIN_S or {"all", "host"} & {*self.roles}):
+            raise ValueError(f"a lasting fault needs a role of one node, and seconds = {LASTING_MIN_S:g} or more")
         if self.amount is None:
             return
         has_sign = all(each.startswith("clock-") for each in self.kinds)
@@ -153,6 +210,8 @@ class Guarantees(_Section, frozen=True):
     availability: Annotated[float, Meta(ge=0, le=1)] = 0.0
     acks_per_second: Annotated[int, Meta(ge=0)] = 0
     stable_leaders: bool = False
+    no_slow_nodes: bool = False
+    """The cluster may not judge any node to be slow."""
 
 
 class ChaosScenario(_Section, frozen=True):
@@ -175,8 +234,39 @@ class ChaosScenario(_Section, frozen=True):
     workload: Workload = Workload()
     app: AppWorkload | None = None
     transactions: TransactionWorkload | None = None
+    storage: StorageWorkload | None = None
+    simulator: SimulatorOptions | None = None
     faults: tuple[FaultRule, ...] = ()
     guarantees: Guarantees = Guarantees()
+    features: tuple[Feature, ...] = ()
+    chosen_features: tuple[str, ...] = ()
+    """The names of the features that a seed has added, for reports."""
+
+    def with_features_of(self, seed: int) -> "ChaosScenario":
+        """Return the scenario of one seed. Raises msgspec.ValidationError if its features make it invalid."""
+        names: list[str] = []
+        for feature in self.features:
+            # Each feature has its own generator, so that a new feature does not change the others of a seed.
+            is_drawn = random.Random(f"{seed} feature {feature.name}").random() < feature.chance
+            if is_drawn and feature.requires in ("", *names):
+                names.append(feature.name)
+        return self.with_features(*names)
+
+    def with_features(self, *names: str) -> "ChaosScenario":
+        """Return the scenario with these features and no others. Raises msgspec.ValidationError."""
+        if not self.features:
+            return self
+        values = msgspec.to_builtins(replace(self, features=(), chosen_features=names))
+        additions = {feature.name: feature.adds for feature in self.features}
+        for name in names:
+            values = _merged(values, additions[name])
+        return msgspec.convert(values, ChaosScenario)
+
+    @property
+    def hosts(self) -> list[tuple[int, ...]]:
+        """The ids of the nodes on each host, for a cluster that the test starts. The first of each is a voter."""
+        count = min(self.nodes, (self.simulator and self.simulator.hosts) or self.nodes)
+        return [tuple(range(first, self.nodes + 1, count)) for first in range(1, count + 1)]
 
     @property
     def node_settings(self) -> dict[str, str]:
@@ -189,5 +279,16 @@ class ChaosScenario(_Section, frozen=True):
         )
         if self.transactions is not None:
             records += self.seconds * self.transactions.rate * len(self.transactions.processors) * TRANSACTION_RECORDS
+        if self.storage is not None:
+            records += self.seconds * self.storage.rate * len(self.storage.topics)
         if records > RECORDS_MAX:
             raise ValueError(f"{records:,.0f} records exceed the limit of {RECORDS_MAX:,}: lower the rate or the time")
+        for number, feature in enumerate(self.features):
+            if feature.requires not in ("", *(earlier.name for earlier in self.features[:number])):
+                raise ValueError(f"the feature {feature.name} requires {feature.requires}: define that one before it")
+
+
+def _merged(old: Any, new: Any) -> Any:
+    if isinstance(old, dict) and isinstance(new, dict):
+        return old | {key: _merged(old.get(key), value) for key, value in new.items()}
+    return [*old, *new] if isinstance(old, list | tuple) and isinstance(new, list) else new

@@ -6,6 +6,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import ChaosScenario
@@ -22,20 +23,27 @@ def load_scenario(name: str, **overrides: object) -> ChaosScenario:
 
 
 def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) -> ChaosScenario:
-    """Parse the text of a scenario file. Raises ChaosError."""
+    """Parse the text of a scenario file. No seed gets a feature that would change an override. Raises ChaosError."""
     given = {key: value for key, value in overrides.items() if value is not None}
     try:
-        return msgspec.convert({"name": name} | tomllib.loads(text) | given, ChaosScenario)
+        scenario = msgspec.convert({"name": name} | tomllib.loads(text) | given, ChaosScenario)
+        # A mistake in a rare feature must not wait for its seed.
+        scenario.with_features(*(feature.name for feature in scenario.features))
     except (tomllib.TOMLDecodeError, msgspec.ValidationError) as error:
         raise ChaosError(f"the scenario {name} is invalid: {error}; docs/chaos.md lists all keys") from None
+    features = (
+        replace(feature, chance=0) if given.keys() & feature.adds.keys() else feature for feature in scenario.features
+    )
+    return replace(scenario, features=tuple(features))
 
 
 def scenario_text(scenario: ChaosScenario) -> str:
     """Return the text that `parse_scenario` turns into this scenario."""
     values = msgspec.to_builtins(scenario)
-    names = "workload", "app", "transactions", "guarantees"
+    names = "workload", "app", "transactions", "storage", "simulator", "guarantees"
     tables = [(f"[{name}]", values.pop(name)) for name in names if values[name]]
-    tables += [("[[faults]]", each) for each in values.pop("faults")]
+    tables += [(f"[[{name}]]", table) for name in ("faults", "features") for table in values.pop(name)]
+    values["chosen_features"] = values["chosen_features"] or None
     return "\n".join([_lines(values), *(f"{heading}\n{_lines(table)}" for heading, table in tables)])
 
 

@@ -19,6 +19,7 @@ from ottla.chaos.scenario_files import parse_scenario, scenario_text
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.clock import IS_SIMULATED
 from ottla.lab.loop import simulate
+from ottla.lab.object_store import small_objects
 from ottla.lab.pausable_loop import NODE
 from ottla.node_log import JOURNAL
 
@@ -60,7 +61,9 @@ def simulate_scenario(scenario: ChaosScenario | str) -> SimulationResult:
     """Run a scenario, or the text of its file, in virtual time. The default seed is 0. Raises OttlaError."""
     if isinstance(scenario, str):
         scenario = parse_scenario(scenario)
-    return simulate(_simulate(scenario, scenario.seed or 0))
+    seed = scenario.seed or 0
+    with small_objects():
+        return simulate(_simulate(scenario.with_features_of(seed), seed))
 
 
 async def _simulate(scenario: ChaosScenario, seed: int) -> SimulationResult:
@@ -94,6 +97,7 @@ def shrink_scenario(scenario: ChaosScenario, anomaly: str) -> ChaosScenario:
     def fails(candidate: ChaosScenario) -> bool:
         return bool(simulate_scenario(candidate).verdict.checks[anomaly])
 
+    scenario = scenario.with_features_of(scenario.seed or 0)
     rules = tuple(each.as_rule() for each in plan_faults(scenario, scenario.seed or 0))
     size = (len(rules) + 1) // 2
     while size:

@@ -153,6 +153,13 @@ class SimDisk:
             if position < len(content):
                 content[position] ^= 1 << bit
 
+    def patch(self, path: str, position: int, data: bytes) -> None:
+        """Replace bytes of a file in place, on the disk and in the page cache. The file may be open."""
+        node = self._file(path)
+        for content in (node.content, node.durable):
+            part = data[: max(0, len(content) - position)]
+            content[position : position + len(part)] = part
+
     def overwrite(self, path: str, content: bytes) -> None:
         """Replace the content of a file durably, without the knowledge of the node."""
         node = self._file(path)

@@ -43,6 +43,8 @@ class SimNetwork:
         self.break_chance = break_chance
         self.links = Links()
         self.listeners: dict[str, SimPeerNetwork] = {}
+        self.slow_methods: dict[str, float] = {}
+        """The longest extra delay of the requests of some methods, in seconds."""
         self.repeat_chances: dict[str, float] = {}
         """By method: the probability that a request arrives a second time, later."""
         self.frames = 0
@@ -61,6 +63,10 @@ class SimNetwork:
     def note(self, what: str) -> None:
         """Add an event to the trace."""
         self._trace.update(f"{self.loop.time():.9f} {what}\n".encode())
+
+    def extra_delay_s(self, method: str) -> float:
+        """Decide how much longer than other messages a request takes."""
+        return self._rng.uniform(0, self.slow_methods[method]) if method in self.slow_methods else 0.0
 
     def repeat_delay_s(self, method: str) -> float:
         """Decide when a request arrives again; 0 for never."""
@@ -167,6 +173,8 @@ class SimPeerNetwork:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._network.travel(self.node_id, peer.node_id, len(request))
+                if delay_s := self._network.extra_delay_s(method):
+                    await asyncio.sleep(delay_s)
                 other = self._find(peer, method)
                 reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
                 other.spawn(other.answer(self.node_id, method, request, reply))

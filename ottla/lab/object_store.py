@@ -3,16 +3,43 @@
 import asyncio
 import random
 from collections import Counter
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import contextmanager
 from contextvars import Context
 from typing import TypeVar
 
 from ottla.clock import wall_ms
+from ottla.cluster.object_storage.backups import garbage_collection, restore_points
+from ottla.cluster.object_storage.chains import object_format
+from ottla.cluster.object_storage.leaders import uploads
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 T = TypeVar("T")
 
 LATE_S = 10.0
+_SMALL_LIMITS = {
+    (uploads, "CHUNK_BYTES"): 400,
+    (uploads, "OBJECT_BYTES"): 1000,
+    (object_format, "FAN_OUT"): 3,
+    (restore_points, "COLLECTION_INTERVAL_MS"): 4000,
+    (garbage_collection, "MIN_AGE_MS"): 20_000,
+}
+
+
+@contextmanager
+def small_objects() -> Iterator[None]:
+    """Lower the limits of object storage in this process, so that a short run has deep manifests and collects garbage.
+
+    They are constants and not settings, because no operator should change them.
+    """
+    originals = {(module, name): getattr(module, name) for module, name in _SMALL_LIMITS}
+    try:
+        for (module, name), value in _SMALL_LIMITS.items():
+            setattr(module, name, value)
+        yield
+    finally:
+        for (module, name), value in originals.items():
+            setattr(module, name, value)
 
 
 class SimObjectStores:
@@ -31,6 +58,18 @@ class SimObjectStores:
     def open_store(self, url: str) -> ObjectStore:
         """Return the store of a URL."""
         return _SimStore(self, url)
+
+    async def misbehave(self) -> None:
+        """Change between health, slowness, lost requests and outages, until cancelled."""
+        healthy = self.is_down, self.failure_rate, self.latency_s
+        try:
+            while True:
+                self.is_down = self._rng.random() < 0.1
+                self.failure_rate = self._rng.choice((0, 0, 0.01, 0.1))
+                self.latency_s = self._rng.choice((0.005, 0.005, 0.05, 0.2))
+                await asyncio.sleep(self._rng.uniform(0.1, 3))
+        finally:
+            self.is_down, self.failure_rate, self.latency_s = healthy
 
     async def request(self, method: str, where: str, effect: Callable[[], T]) -> T:
         """Carry out a request, or fail. Raises ObjectStoreError."""

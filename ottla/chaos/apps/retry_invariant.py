@@ -8,7 +8,7 @@ from ottla.chaos.apps.call_recorder import numbers_in
 from ottla.cluster.groups.offsets import CommittedOffsets, OffsetPartition
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
-from ottla.records.stream import decode_batches
+from ottla.records.stream import decode_batches, end_offset
 from ottla.retries.core.finished_offsets import FinishedOffsets, decode
 from ottla.storage.errors import LogDamagedError, LogOfflineError
 
@@ -70,6 +70,7 @@ class RetryInvariant:
         while offset < log.log_end_offset and (batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
             for record in decode_batches(batches):
                 self._copied.update(numbers_in(record.headers))
-                offset = record.offset + 1
+            # Transaction markers have no records.
+            offset = end_offset(batches)
         # Records beyond the high watermark may be replaced.
         self._read_to[replica] = replica.high_watermark

@@ -29,14 +29,19 @@ CHECKS = {
     "unhandled": "Every record of the app is handled, or is a dead letter.",
     "effect-order": "No handler gets a record before the previous one with its key was handled.",
     "app-check": "The app's own function check() raises no exception at the end.",
+    "wrong-read": "Compacted, trimmed and tiered topics return what was written, and keep what they must keep.",
+    "wrong-restore": "A restore has every earlier record, whole transactions, and the cause of every effect.",
+    "unrepaired": "A damaged replica gets its records back without an operator.",
     "crash": "No node, app or client ends without a reason.",
     "invariant": "The internal state of the simulated brokers is consistent.",
     "no-recovery": "All replicas get in sync again after the faults.",
     "slow-recovery": "Every client works again within recovery_seconds after a fault.",
+    "no-adaptation": "Ten seconds after the start of a lasting fault, clients are served about as fast as before.",
     "downtime": "No client waits longer for a partition than downtime_seconds or read_downtime_seconds allows.",
     "availability": "Every client reaches the required availability on every partition.",
     "throughput": "Outside failovers, every second has at least acks_per_second acknowledgements.",
     "election": "No leader changes, if the scenario has stable_leaders.",
+    "judged-slow": "The cluster judges no node to be slow, if the scenario has no_slow_nodes.",
 }
 """The guarantee that each anomaly violates."""
 

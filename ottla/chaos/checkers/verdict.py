@@ -6,6 +6,7 @@ from typing import Literal
 
 import msgspec
 
+from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
 from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
@@ -69,6 +70,7 @@ def judge_history(history: History) -> Verdict:
         *check_handlers(history),
         *check_transactions(history),
         *check_downtime(history, downtime),
+        *check_adaptation(history),
     ]
     rates = undisturbed_rates(history, downtime)
     found += [*check_throughput(history, rates), *check_leaders(history)]
@@ -122,6 +124,7 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
     for aborted in history.of_type(RunAborted):
         yield f"The test was not completed: {aborted.reason}."
     yield from _doubts_about_faults(history)
+    yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None:
         calls = history.of_type(HandlerOp)
         if all(each.status == "fail" for each in calls):
@@ -194,8 +197,9 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "unhandled": bool(history.of_type(AppFinished)),
         "effect-order": bool(history.of_type(AppFinished)) and (run.scenario.app is None or run.scenario.app.ordered),
         "app-check": bool(history.of_type(AppFinished)) and "app-check" in run.watches,
-        "crash": "crash" in run.watches,
-        "invariant": "invariant" in run.watches,
+        **{name: name in run.watches for name in ("crash", "invariant", "judged-slow")},
+        **{name: name in run.watches and is_complete for name in ("wrong-read", "wrong-restore", "unrepaired")},
+        "no-adaptation": any(fault.lasting for fault in history.faults),
         "no-recovery": "no-recovery" in run.watches and is_complete,
         "downtime": bool(run.scenario.guarantees.downtime_seconds or run.scenario.guarantees.read_downtime_seconds),
         "availability": run.scenario.guarantees.availability > 0,

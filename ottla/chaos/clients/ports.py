@@ -1,6 +1,6 @@
 """The workload's interface to a client library. All methods raise ClientError when an operation fails."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from ottla.chaos.history import AssignOp, Polled
@@ -42,6 +42,8 @@ class ClientSetup(NamedTuple):
     producer_config: Mapping[str, str]
     timestamp_age_s: float
     delivery_timeout_s: float = 60
+    padding: Sequence[tuple[str, bytes]] = ()
+    """Headers of each record of the simulator's producers, which then compress their batches."""
 
     def timestamp_ms(self) -> int:
         """Return the timestamp for a record that is sent now."""

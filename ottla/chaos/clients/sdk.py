@@ -20,10 +20,12 @@ class SdkWorkloadProducer:
     def __init__(self, setup: ClientSetup) -> None:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
+        self._padding = setup.padding
         self._producer = Producer(
             setup.bootstrap,
             acks="leader" if setup.kind.endswith("acks-1") else "all",
             idempotent=setup.kind == "grpc",
+            compression="zstd" if setup.padding else "none",
             delivery_timeout_s=setup.delivery_timeout_s,
             rng=random.Random(setup.seed),
         )
@@ -44,7 +46,11 @@ class SdkWorkloadProducer:
         try:
             async with self._sending:
                 sent = await self._producer.send(
-                    self._topic, value.encode(), partition=partition, timestamp_ms=self._timestamp_ms()
+                    self._topic,
+                    value.encode(),
+                    partition=partition,
+                    headers=self._padding,
+                    timestamp_ms=self._timestamp_ms(),
                 )
         except ClientError as error:
             raise NotSentError(str(error)) from error

@@ -13,6 +13,7 @@ from ottla.chaos.history import ClientStarted, CommitOp, FinalRead, RegisterOp, 
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import Workload
 from ottla.chaos.targets.ports import ChaosTarget
+from ottla.storage.validated_batches import MAX_UNPACKED_BYTES_PER_STEP
 
 POLL_S = 0.1
 COMMITS_MIN_S = 30.0
@@ -25,8 +26,16 @@ class WorkloadClients:
     """Runs the clients from `start_clients` until `finish_clients`."""
 
     def __init__(
-        self, workload: Workload, target: ChaosTarget, topic: str, seed: int, recorder: HistoryRecorder
+        self,
+        workload: Workload,
+        target: ChaosTarget,
+        topic: str,
+        seed: int,
+        recorder: HistoryRecorder,
+        *,
+        large_records: bool = False,
     ) -> None:
+        self._padding = [("padding", bytes(MAX_UNPACKED_BYTES_PER_STEP))] if large_records else []
         self._workload = workload.for_seed(seed)
         self._target = target
         self._topic = topic
@@ -54,7 +63,7 @@ class WorkloadClients:
         partitions, config = self._workload.partitions, self._workload.producer_config
         age_s = self._workload.timestamp_age or 0
         setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config, age_s)
-        return f"{name}-{kind}", setup
+        return f"{name}-{kind}", setup._replace(padding=self._padding)
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
         """Start all clients, and wait until every partition has served each. Raises ChaosError."""

@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from functools import partial
+from typing import TypeVar
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
@@ -10,7 +11,15 @@ from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.errors import ErrorCode
 
+T = TypeVar("T")
+
 RETRY_S = 0.25
+SETTING_CHANGES = 3
+SETTINGS = {
+    "min.insync.replicas": ("1", "2", "3"),
+    "segment.bytes": ("300", "1000", "1000000"),
+    "retention.ms": ("86400000", "604800000", "-1"),
+}
 
 
 class Reassign(FaultKind):
@@ -70,6 +79,30 @@ class RecreateTopic(FaultKind):
         return f"{topic} was created and deleted twice"
 
 
+class ChangeSettings(FaultKind):
+    """Changes settings of the test's topics again and again, and then restores them. No value deletes a record."""
+
+    needs_own_cluster = True
+    overlaps_itself = False
+
+    async def apply_fault(self, injection: Injection) -> str:
+        observer, rng = injection.observer, injection.rng
+        async with Admin(injection.target.grpc) as admin:
+            originals = {
+                topic: await _retry_request(injection, partial(admin.topic_configs, topic))
+                for topic in (observer.topic, *observer.transaction_topics, *observer.storage_topics)
+            }
+            for _ in range(SETTING_CHANGES):
+                values = {key: rng.choice(choices) for key, choices in SETTINGS.items()}
+                for topic in originals:
+                    await _retry_request(injection, partial(admin.alter_topic_configs, topic, set_=values))
+                await injection.hold(injection.seconds / SETTING_CHANGES)
+            for topic, entries in originals.items():
+                values = {entry.name: entry.value for entry in entries or () if entry.name in SETTINGS}
+                await _retry_request(injection, partial(admin.alter_topic_configs, topic, set_=values))
+        return f"{', '.join(SETTINGS)} of {len(originals)} topics were changed {SETTING_CHANGES} times"
+
+
 class RemoveVoter(FaultKind):
     """Removes a node from the voters of the metadata quorum, restarts it so that it rejoins, and adds it again."""
 
@@ -77,6 +110,8 @@ class RemoveVoter(FaultKind):
 
     async def apply_fault(self, injection: Injection) -> str:
         admin, node = Admin(injection.target.grpc), injection.nodes[0]
+        # Of the nodes of a host, only the first votes.
+        node = next((host[0] for host in injection.observer.hosts if node in host), node)
         try:
             await _retry_request(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)
             await injection.hold()
@@ -89,8 +124,8 @@ class RemoveVoter(FaultKind):
 
 
 async def _retry_request(
-    injection: Injection, request: Callable[[], Awaitable[None]], done: ErrorCode | None = None
-) -> None:
+    injection: Injection, request: Callable[[], Awaitable[T]], done: ErrorCode | None = None
+) -> T | None:
     """Repeat a request while other faults make it fail. done: the error if an earlier attempt has succeeded."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + injection.recovery_s

@@ -1,11 +1,15 @@
 """Faults of the network, disks and clocks. The requests of clients reach every node during all of them."""
 
+import asyncio
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.scenario import ADAPTATION_S
 from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
 from ottla.lab.faults import both_ways
+from ottla.lab.invariants.replicas import ALL_REPLICAS
 
 EFFECT_POLL_S, EFFECT_POLLS = 0.1, 150
 """A fault that has not affected anything yet is prolonged by up to 15 s."""
@@ -80,6 +84,63 @@ def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, 
             return [link for each in others[:half] for link in both_ways(each, others[half:])]
         case "minority":
             return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
+
+
+class CutFromBrokers(HardwareFault):
+    """Cuts a node from all others but the controller, so that it keeps its lease."""
+
+    def __init__(self, effect: str) -> None:
+        super().__init__("cut", effect)
+
+    def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
+        for node in injection.nodes:
+            others = [other for other in injection.target.ids if other not in (node, injection.observer.controller)]
+            # A controller that reached nobody would just be replaced.
+            yield from both_ways(node, others[: len(others) // 2] if node == injection.observer.controller else others)
+
+
+class ClockAtBoot(HardwareFault):
+    """Restarts nodes with a wrong clock."""
+
+    async def apply_fault(self, injection: Injection) -> str:
+        await injection.perform("kill")
+        # The task starts the nodes when the fault has set the clock and waits.
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(injection.perform("start"))
+            return await super().apply_fault(injection)
+
+
+class ClockAtOutage(ClockAtBoot):
+    """Restarts all nodes, one with a wrong clock. Another one starts only after the fault, so no majority is right."""
+
+    is_exclusive = extends_test = True
+
+    async def apply_fault(self, injection: Injection) -> str:
+        others = [node for node in injection.target.ids if node not in injection.nodes]
+        injection.rng.shuffle(others)
+        await replace(injection, nodes=injection.target.ids).perform("kill")
+        await replace(injection, nodes=tuple(others[1:])).perform("start")
+        try:
+            return await super().apply_fault(injection)
+        finally:
+            await replace(injection, nodes=tuple(others[:1])).perform("start")
+
+
+class ReadErrors(HardwareFault):
+    """Makes all reads of a node's files fail, while writes succeed. A new consumer reads the test's topic meanwhile."""
+
+    def __init__(self) -> None:
+        super().__init__("failing-read", "reads that failed")
+
+    async def apply_fault(self, injection: Injection) -> str:
+        replicas = {(node, ALL_REPLICAS) for node in injection.nodes}
+        injection.owned.damaged_replicas.update(replicas)
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(injection.read_topic(ADAPTATION_S))
+                return await super().apply_fault(injection)
+        finally:
+            injection.owned.damaged_replicas.difference_update(replicas)
 
 
 class FdLimit(HardwareFault):

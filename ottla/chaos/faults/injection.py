@@ -5,7 +5,12 @@ import random
 from contextlib import suppress
 from dataclasses import dataclass
 
+from ottla.chaos.clients.ports import ClientSetup
+from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer
+from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 
 
@@ -29,6 +34,8 @@ class Injection:
     amount: float | None
     files: str
     overlap: bool
+    damage: ReplicaDamage | None
+    recorder: HistoryRecorder
 
     @property
     def owned(self) -> OwnedTarget:
@@ -42,6 +49,16 @@ class Injection:
         for error in await asyncio.gather(*actions, return_exceptions=True):
             if error is not None:
                 raise error
+
+    async def read_topic(self, timeout_s: float) -> None:
+        """Let a new consumer read the test's topic from its start. It must receive records every `timeout_s`."""
+        name, topic, partitions = f"reader-{self.number}", self.observer.topic, len(self.observer.layouts)
+        setup = ClientSetup("grpc", self.target.grpc, topic, partitions, "", name, self.target.sockets, {}, 0)
+        try:
+            await RecordedConsumer(name, setup, ClientProgress(), self.recorder).read_to_end(timeout_s)
+        except TimeoutError:
+            text = f"a new consumer received nothing for {timeout_s:g} s during a fault of node {self.nodes[0]}"
+            self.recorder.record(ViolationObserved(self.recorder.now(), "no-recovery", text))
 
     async def hold(self, seconds: float | None = None) -> None:
         """Wait for the duration of the fault, or for `seconds`, unless the test is interrupted."""
@@ -63,6 +80,8 @@ class FaultKind:
     is_exclusive = False
     overlaps_itself = True
     affects_all = False
+    extends_test = False
+    """The schedule of the other faults stands still until this exclusive fault has ended."""
 
     async def apply_fault(self, injection: Injection) -> str:
         """Inject the fault, hold it and end it. Returns its observed effect, "" for none. Raises ChaosError."""

@@ -1,13 +1,25 @@
 """All kinds of faults, by their names in scenario files. docs/chaos.md describes them."""
 
-from ottla.chaos.faults.administration import Reassign, RecreateTopic, RemoveVoter, TopicChurn
+from ottla.chaos.faults.administration import ChangeSettings, Reassign, RecreateTopic, RemoveVoter, TopicChurn
 from ottla.chaos.faults.data import FileDamage, LoseData
-from ottla.chaos.faults.hardware import FdLimit, HardwareFault, HardwareFaultWithRestart, LinkFault, MemoryPressure
+from ottla.chaos.faults.hardware import (
+    ClockAtBoot,
+    ClockAtOutage,
+    CutFromBrokers,
+    FdLimit,
+    HardwareFault,
+    HardwareFaultWithRestart,
+    LinkFault,
+    MemoryPressure,
+    ReadErrors,
+)
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.membership import LoseMajority, NewAddress
 from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart, Stalls
+from ottla.chaos.faults.replicas import DamageAtOutage, DamageAtRestart, Rot
 
 HELD = "messages held back"
+WRONG_CLOCK = "clock readings off by {:.0f} s"
 DAY_S = 86_400
 
 KINDS: dict[str, FaultKind] = {
@@ -25,6 +37,7 @@ KINDS: dict[str, FaultKind] = {
     "isolate-incoming": LinkFault("incoming", "cut", HELD),
     "cut": LinkFault("one", "cut", HELD),
     "cut-one-way": LinkFault("one-way", "cut", HELD),
+    "cut-from-brokers": CutFromBrokers(HELD),
     "bridge": LinkFault("bridge", "cut", HELD),
     "minority": LinkFault("minority", "cut", HELD),
     "slow": LinkFault("all", "delay", "messages delayed by {:g} s", 0.01, 0.05, 0.2),
@@ -39,7 +52,10 @@ KINDS: dict[str, FaultKind] = {
     "hanging-disk": HardwareFault("slow-sync", "fsyncs that hung", DAY_S),
     "failing-disk": HardwareFaultWithRestart("failing-sync", "fsyncs that failed"),
     "io-errors": HardwareFaultWithRestart("failing-io", "reads and writes that failed", 0.5, 1),
-    "clock-jump": HardwareFault("jump", "clock readings off by {:.0f} s", -30 * DAY_S, -10, 10, 30 * DAY_S),
+    "read-errors": ReadErrors(),
+    "clock-jump": HardwareFault("jump", WRONG_CLOCK, -30 * DAY_S, -10, 10, 30 * DAY_S),
+    "clock-at-boot": ClockAtBoot("jump", WRONG_CLOCK, -30 * DAY_S, -30 * DAY_S, 30 * DAY_S),
+    "clock-at-outage": ClockAtOutage("jump", WRONG_CLOCK, -30 * DAY_S, -30 * DAY_S, 30 * DAY_S),
     "clock-drift": HardwareFault("drift", "clock readings with a drift of {:+.0%}", -0.5, 0.1, 10),
     "lose-data": LoseData(),
     "lose-majority": LoseMajority(),
@@ -48,6 +64,10 @@ KINDS: dict[str, FaultKind] = {
     "zero-bytes": FileDamage("zero"),
     "truncate-file": FileDamage("truncate"),
     "delete-file": FileDamage("delete"),
+    "rot": Rot(),
+    "damage-at-restart": DamageAtRestart(),
+    "damage-at-outage": DamageAtOutage(),
+    "change-settings": ChangeSettings(),
     "reassign": Reassign(),
     "remove-voter": RemoveVoter(),
     "topic-churn": TopicChurn(),

@@ -12,7 +12,7 @@ from ottla.chaos.faults.plan import PlannedFault
 from ottla.chaos.history import FaultInjected, RunAborted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import BASELINE_S, ChaosScenario
 from ottla.chaos.targets.ports import ChaosTarget
 
 POLL_S = 0.1
@@ -29,7 +29,10 @@ class Nemesis:
         recorder: HistoryRecorder,
         *,
         stacks_faults: bool = False,
+        first_number: int = 0,
     ) -> None:
+        """first_number: of its faults, if another nemesis has worked on the target before."""
+        self._first_number = first_number
         self._stacks_faults = stacks_faults
         self._scenario = scenario
         self._recovery_s = scenario.guarantees.recovery_seconds
@@ -46,6 +49,9 @@ class Nemesis:
         Faults are never cancelled, because a hook must not be left half done. If this is cancelled, they end early, and
         it waits for that. Returns False if a hook has failed. Raises ChaosError.
         """
+        for fault in plan:
+            if fault.role.startswith("node:") and int(fault.role.removeprefix("node:")) not in self._target.ids:
+                raise ChaosError(f"the role {fault.role} does not exist: use one of the nodes {self._target.ids}")
         try:
             await self._follow_plan(plan)
             return not self._interrupted.is_set()
@@ -54,19 +60,17 @@ class Nemesis:
             await self._wait_for_active()
 
     async def _follow_plan(self, plan: Sequence[PlannedFault]) -> None:
-        for fault in plan:
-            if fault.role.startswith("node:") and int(fault.role.removeprefix("node:")) not in self._target.ids:
-                raise ChaosError(f"the role {fault.role} does not exist: use one of the nodes {self._target.ids}")
-        began = self._recorder.now()
-        ends, was_exclusive = began + self._scenario.seconds, False
-        for number, fault in enumerate(plan):
+        began, was_exclusive, is_over = self._recorder.now(), False, False
+        for number, fault in enumerate(plan, self._first_number):
+            if is_over and not fault.extends_test:
+                continue
             await self._wait_until(began + fault.at)
-            is_exclusive = KINDS[fault.kind].is_exclusive or not self._scenario.overlap
+            due, rng = self._recorder.now(), random.Random(fault.seed)
+            is_exclusive = fault.lasting or KINDS[fault.kind].is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._recovers():
                 return
-            if not KINDS[fault.kind].overlaps_itself and fault.kind in self._observer.faulty.values():
-                await self._wait_for_active()
-            was_exclusive, rng = is_exclusive, random.Random(fault.seed)
+            was_exclusive = is_exclusive
+            await self._prepare(fault)
             if fault.role == "controller" and self._observer.has_dedicated_controller:
                 self._warn_of_dedicated_controller()
                 continue
@@ -75,25 +79,43 @@ class Nemesis:
                 if not await self._recovers():
                     return
                 raise ChaosError(f"none of the nodes {self._target.ids} has the role {fault.role}")
-            if self._interrupted.is_set() or self._recorder.now() > ends:
+            if self._interrupted.is_set():
                 break
-            self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
-            injection = Injection(
-                number,
-                nodes,
-                fault.seconds,
-                self._recovery_s,
-                rng,
-                self._target,
-                self._observer,
-                self._interrupted,
-                fault.amount,
-                fault.files or "*",
-                self._scenario.overlap,
-            )
-            self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
-        await self._wait_until(ends)
+            if self._recorder.now() > began + self._scenario.seconds and not fault.extends_test:
+                is_over = True
+                continue
+            self._start_fault(number, fault, nodes, rng)
+            if fault.extends_test:
+                if not await self._recovers():
+                    return
+                began += self._recorder.now() - due
+        await self._wait_until(began + self._scenario.seconds)
         await self._recovers()
+
+    async def _prepare(self, fault: PlannedFault) -> None:
+        if fault.lasting:
+            await self._wait_until(self._recorder.now() + BASELINE_S)
+        if not KINDS[fault.kind].overlaps_itself and fault.kind in self._observer.faulty.values():
+            await self._wait_for_active()
+
+    def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:
+        self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
+        injection = Injection(
+            number,
+            nodes,
+            fault.seconds,
+            self._recovery_s,
+            rng,
+            self._target,
+            self._observer,
+            self._interrupted,
+            fault.amount,
+            fault.files or "*",
+            self._scenario.overlap,
+            fault.damage,
+            self._recorder,
+        )
+        self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
 
     def _warn_of_dedicated_controller(self) -> None:
         if not self._has_warned:
@@ -129,7 +151,9 @@ class Nemesis:
             self._interrupted.set()
             raise
         finally:
-            recorder.record(FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence))
+            recorder.record(
+                FaultInjected(recorder.now(), start, fault.kind, fault.role, injection.nodes, evidence, fault.lasting)
+            )
             for node in injection.nodes:
                 self._observer.faulty.pop(node, None)
 

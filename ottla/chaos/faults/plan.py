@@ -8,7 +8,8 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.data import LoseData
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.membership import LoseMajority, NewAddress
-from ottla.chaos.scenario import ChaosScenario, FaultRule
+from ottla.chaos.faults.replicas import DamageReplica
+from ottla.chaos.scenario import ChaosScenario, FaultRule, ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 
 FIRST_AT_S = 2.0
@@ -24,31 +25,58 @@ class PlannedFault(NamedTuple):
     seed: int
     amount: float | None
     files: str | None
+    damage: ReplicaDamage | None
+    lasting: bool
+
+    @property
+    def extends_test(self) -> bool:
+        """Whether the schedule stands still until the fault has ended."""
+        return self.lasting or KINDS[self.kind].extends_test
 
     def as_rule(self) -> FaultRule:
         """Return the rule that plans exactly this fault."""
-        return FaultRule((self.kind,), (self.role,), self.seconds, self.at, self.seed, self.amount, self.files)
+        return FaultRule(
+            (self.kind,),
+            (self.role,),
+            self.seconds,
+            self.at,
+            self.seed,
+            self.amount,
+            self.files,
+            self.damage,
+            lasting=self.lasting,
+        )
 
 
 def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     """Return the schedule. No pair of kind and role is repeated before all have occurred. Raises ChaosError."""
     rng = random.Random(f"{seed} faults")
     choices = [(rule, kind, role) for rule in scenario.faults for kind in rule.kinds for role in rule.roles]
-    for _, kind, role in choices:
+    for rule, kind, role in choices:
         _check_choice(scenario, kind, role)
+        if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
+            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/chaos.md")
+    for kind in scenario.simulator.idle_faults if scenario.simulator else ():
+        _check_choice(scenario, kind, "any")
 
     def planned(at: float, rule: FaultRule, kind: str, role: str) -> PlannedFault:
         if role in ("leader", "follower"):
             role = f"{role}:{rng.randrange(scenario.workload.partitions)}"
         seconds = rule.seconds
-        if scenario.overlap and rule.at is None:
+        if scenario.overlap and rule.at is None and not rule.lasting:
             seconds = max(0.001, round(seconds * rng.choice((0.1, 1, 2)) * rng.uniform(0.2, 1), 3))
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
         role = "all" if KINDS[kind].affects_all else role
-        return PlannedFault(round(at, 3), kind, role, seconds, own_seed, rule.amount, rule.files)
+        return PlannedFault(
+            round(at, 3), kind, role, seconds, own_seed, rule.amount, rule.files, rule.damage, rule.lasting
+        )
 
-    plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None]
-    repeated = [each for each in choices if each[0].at is None]
+    plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None and not rule.once]
+    for rule in scenario.faults:
+        if rule.once:
+            at = rng.uniform(0, 0.9 * scenario.seconds) if rule.at is None else rule.at
+            plan.append(planned(at, rule, rng.choice(rule.kinds), rng.choice(rule.roles)))
+    repeated = [each for each in choices if each[0].at is None and not each[0].once]
     at, remaining = FIRST_AT_S, repeated[:0]
     while repeated and at < scenario.seconds:
         remaining = remaining or rng.sample(repeated, len(repeated))
@@ -67,15 +95,17 @@ def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
         begins = max((fault.at, *others))
         if begins > scenario.seconds:
             return count
-        busy_until[place] = begins + fault.seconds
+        busy_until[place] = begins + (0 if fault.extends_test else fault.seconds)
     return len(plan)
 
 
 def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     if kind not in KINDS:
         raise ChaosError(f"there is no fault {kind!r}: use one of {', '.join(KINDS)}")
-    if role == "all" and isinstance(KINDS[kind], LoseData):
-        raise ChaosError(f"no cluster survives {kind} on all nodes: choose another role")
+    if role in ("all", "host") and isinstance(KINDS[kind], LoseData | DamageReplica):
+        raise ChaosError(f"{kind} is a fault of one node, which {role} is not: choose another role")
+    if role == "host" and len(scenario.hosts) == scenario.nodes:
+        raise ChaosError("the role host needs nodes that share hosts: set `hosts` in [simulator] below `nodes`")
     if isinstance(KINDS[kind], LoseMajority) and scenario.nodes != 3:
         raise ChaosError(f"{kind} would destroy all replicas of a partition on {scenario.nodes} nodes: use 3 nodes")
     processors = scenario.transactions.processors if scenario.transactions else ()

@@ -6,7 +6,9 @@ from typing import NamedTuple
 from ottla.chaos.history import ControllerObserved, FaultInjected, History, PartitionObserved
 
 DOWN = ("kill", "restart", "power-cut", "lose-data", "flip-bit", "zero-bytes", "truncate-file", "delete-file")
-PARTITIONED = ("isolate", "isolate-outgoing", "isolate-incoming", "cut", "cut-one-way", "bridge", "minority")
+PARTITIONED = (
+    "isolate", "isolate-outgoing", "isolate-incoming", "cut", "cut-one-way", "cut-from-brokers", "bridge", "minority",
+)  # fmt: skip
 STATES = dict.fromkeys(DOWN, "down") | dict.fromkeys(PARTITIONED, "partitioned") | {"pause": "paused"}
 
 

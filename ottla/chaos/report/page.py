@@ -74,6 +74,10 @@ class ReportPage:
         header = add_element(self._body, "header", css=verdict.result)
         add_element(header, "h1", f"{verdict.result.capitalize()}: {run.scenario.name} on {run.cluster}")
         add_element(header, "p", verdict.explanation)
+        if run.scenario.chosen_features:
+            add_element(
+                header, "p", f"Features of seed {run.scenario.seed}: {', '.join(run.scenario.chosen_features)}."
+            )
         if (gap := verdict.longest_gap) is not None:
             line = add_element(header, "p")
             victim = f"{gap.seconds:.2f} s for {gap.client} on partition {gap.partition}"

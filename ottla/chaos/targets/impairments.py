@@ -27,6 +27,7 @@ ImpairmentKind = Literal[
     "slow-sync",
     "failing-sync",
     "failing-io",
+    "failing-read",
     "full",
     "no-files",
     "reclaim",
@@ -151,7 +152,7 @@ class ImpairedDisk:
         return _ImpairedFile(self._disk.open(path, create=create), self)
 
     def read_file(self, path: str) -> bytes:
-        self.require_working(path)
+        self.require_readable(path)
         return self._disk.read_file(path)
 
     async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
@@ -190,6 +191,12 @@ class ImpairedDisk:
         if self._impairments.hit_by_chance("failing-io", self._node):
             raise OSError(errno.EIO, "Input/output error", path)
 
+    def require_readable(self, path: str) -> None:
+        """Raise OSError if a read fails."""
+        self.require_working(path)
+        if self._impairments.hit("failing-read", self._node):
+            raise OSError(errno.EIO, "Input/output error", path)
+
     def _require_descriptor(self, path: str) -> None:
         if self._impairments.hit("no-files", self._node):
             raise OSError(errno.EMFILE, "Too many open files", path)
@@ -222,9 +229,9 @@ class _ImpairedFile:
         self.file.append(data)
 
     def read(self, position: int, length: int) -> memoryview:
-        self._disk.require_working(self.file.path)
+        self._disk.require_readable(self.file.path)
         return self.file.read(position, length)
 
     def read_cached(self, position: int, length: int) -> memoryview:
-        self._disk.require_working(self.file.path)
+        self._disk.require_readable(self.file.path)
         return self.file.read_cached(position, length)

@@ -102,6 +102,8 @@ class OwnedTarget(Protocol):
     """
 
     damaged: set[int]
+    damaged_replicas: set[tuple[int, str]]
+    """The node and folder of each replica that a fault has damaged, until it is repaired."""
 
     def impair(self, fault: int, impairments: Sequence[Impairment]) -> None:
         """Set the impairments of the fault with this number. An empty list ends them."""
@@ -112,13 +114,17 @@ class OwnedTarget(Protocol):
         ...
 
     def file_sizes(self, node: int) -> dict[str, int]:
-        """Return the files in the data directory of a stopped node."""
+        """Return the files in the data directory of a node."""
         ...
 
     async def read_data_file(self, node: int, path: str) -> bytes: ...
 
     async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
-        """Replace the content of a stopped node's file. None deletes the file."""
+        """Replace the content of a stopped node's file, or create it. None deletes a file or an empty folder."""
+        ...
+
+    async def patch_data_file(self, node: int, path: str, position: int, data: bytes) -> None:
+        """Replace bytes of a file in place. The node may be running. Raises FileNotFoundError."""
         ...
 
     async def erase_data(self, node: int) -> None:

@@ -48,7 +48,8 @@ class ProcessTarget:
         """out: holds the data while the test runs, and the logs of the nodes afterwards."""
         self._scenario = scenario
         self._out = out
-        self.actions = frozenset({*SIGNALS, "start", *(["power-cut"] if can_mount() else [])})
+        cuts_power = any("power-cut" in rule.kinds for rule in scenario.faults) and can_mount()
+        self.actions = frozenset({*SIGNALS, "start", *(["power-cut"] if cuts_power else [])})
         if sys.platform == "linux":
             self.actions |= {"reclaim"}
         self._disks: dict[int, LossyFileSystem] = {}
@@ -58,6 +59,7 @@ class ProcessTarget:
         self._admin = KafkaTargetAdmin()
         self.admin: TargetAdmin = self._admin
         self.damaged: set[int] = set()
+        self.damaged_replicas: set[tuple[int, str]] = set()
         self._folder: Path | None = None
         self._nodes: dict[int, LocalNode] = {}
         self._processes: dict[int, ChildProcess] = {}
@@ -79,7 +81,7 @@ class ProcessTarget:
         advertised = [await self._advertise(node) for node in nodes]
         self.grpc, self.kafka = map(",".join, zip(*advertised, strict=True))
         for node in self.ids:
-            if "power-cut" in self.actions and any("power-cut" in each.kinds for each in self._scenario.faults):
+            if "power-cut" in self.actions:
                 self._disks[node] = LossyFileSystem(self._folder / f"node{node}.img", self._data(node))
                 await run_uncancelled(asyncio.to_thread(self._disks[node].make, DISK_BYTES))
             await self._start_node(node)
@@ -175,7 +177,12 @@ class ProcessTarget:
 
     def file_sizes(self, node: int) -> dict[str, int]:
         root = self._data(node)
-        return {str(each.relative_to(root)): each.stat().st_size for each in sorted(root.rglob("*")) if each.is_file()}
+        sizes = {}
+        for path in sorted(Path(folder, name) for folder, _, names in os.walk(root) for name in names):
+            # A running node deletes and renames files.
+            with suppress(FileNotFoundError):
+                sizes[str(path.relative_to(root))] = path.stat().st_size
+        return sizes
 
     async def read_data_file(self, node: int, path: str) -> bytes:
         async with aiofiles.open(self._data(node) / path, "rb") as file:
@@ -183,10 +190,16 @@ class ProcessTarget:
 
     async def replace_data_file(self, node: int, path: str, content: bytes | None) -> None:
         if content is None:
-            (self._data(node) / path).unlink()
+            deleted = self._data(node) / path
+            (deleted.rmdir if deleted.is_dir() else deleted.unlink)()
             return
         async with aiofiles.open(self._data(node) / path, "wb") as file:
             await file.write(content)
+
+    async def patch_data_file(self, node: int, path: str, position: int, data: bytes) -> None:
+        async with aiofiles.open(self._data(node) / path, "r+b") as file:
+            await file.seek(position)
+            await file.write(data)
 
     async def erase_data(self, node: int) -> None:
         if node in self._disks:

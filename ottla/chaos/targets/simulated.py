@@ -9,7 +9,7 @@ import msgspec
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
-from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.scenario import ChaosScenario, SimulatorOptions
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
 from ottla.chaos.targets.ports import PartitionLayout, TargetAdmin
 from ottla.client.admin import Admin
@@ -20,6 +20,7 @@ from ottla.client.randomness import SEEDS
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
+from ottla.cluster.object_storage.messages import OBJECT_STORAGE
 from ottla.cluster.services.producer_transaction import VERIFY
 from ottla.cluster.services.transaction_markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
@@ -38,6 +39,9 @@ from ottla.storage.disk import Disk
 log = get_logger("simulator")
 
 CHECK_EVERY_S = 0.1
+COLD_READ_S = (0.002, 0.05)
+STORAGE_DELAY_MAX_S = 0.3
+"""Delays the steps of a restore point, so that clients write between them."""
 
 
 class _ImpairedCluster(SimCluster):
@@ -48,6 +52,13 @@ class _ImpairedCluster(SimCluster):
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:
         super().__init__(seed, scenario.nodes)
         self.network.links = self.impairments = Impairments(self.stream("impairments"))
+        self.options = scenario.simulator or SimulatorOptions()
+        self.yield_chance = self.options.yield_chance
+        self._host_of = {node: host[0] for host in scenario.hosts for node in host}
+        for node in self.nodes:
+            node.voters = tuple(host[0] for host in scenario.hosts)
+        if self.options.restores:
+            self.network.slow_methods[OBJECT_STORAGE.name] = STORAGE_DELAY_MAX_S
         settings = {"offsets.topic.num.partitions": 2, **replication_defaults(self.size, self.static), **self.static}
         if scenario.transactions is not None:
             settings["transaction.state.log.num.partitions"] = 2
@@ -58,9 +69,11 @@ class _ImpairedCluster(SimCluster):
 
     def config(self, node: SimNode) -> NodeConfig:
         voters = super().config(node).controller_quorum_voters
-        return msgspec.structs.replace(
-            self._config, node_id=node.node_id, controller_quorum_voters=voters, broker_rack=f"rack-{node.node_id}"
+        host = self._host_of[node.node_id]
+        config = msgspec.structs.replace(
+            self._config, node_id=node.node_id, controller_quorum_voters=voters, broker_rack=f"rack-{host}"
         )
+        return msgspec.structs.replace(config, broker_host=f"host-{host}") if self.options.hosts else config
 
     def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
         impaired = ImpairedDisk(disk, node.node_id, self.impairments)
@@ -86,7 +99,8 @@ class SimulatedTarget:
         self.kafka = ",".join(each.kafka.address for each in self.cluster.nodes)
         self.admin: TargetAdmin = _SimulatedAdmin(self.cluster, Admin(self.grpc))
         self.damaged: set[int] = set()
-        self.invariants = InvariantWatch(self.cluster, self.damaged)
+        self.damaged_replicas: set[tuple[int, str]] = set()
+        self.invariants = InvariantWatch(self.cluster, self.damaged, self.damaged_replicas)
         self._crashes: list[str] = []
 
     async def open(self) -> None:
@@ -109,7 +123,7 @@ class SimulatedTarget:
             case "kill":
                 await machine.kill()
             case "stop":
-                await machine.leave()
+                await machine.leave(self.cluster.options.safe_stop_seconds)
             case "power-cut":
                 await machine.cut_power()
             case "pause":
@@ -132,6 +146,16 @@ class SimulatedTarget:
     def has_joined(self, node: int) -> bool:
         machine = self.cluster.node(node)
         return machine.serves and machine.broker is not None and machine.broker.joiner.enrolled.is_set()
+
+    async def disturb(self) -> None:
+        """Evict files from the page cache and disturb the object store, if the scenario says so, until cancelled."""
+        rng = self.cluster.stream("page cache")
+        async with asyncio.TaskGroup() as tasks:
+            if self.cluster.options.flaky_store:
+                tasks.create_task(self.cluster.stores.misbehave())
+            while self.cluster.options.cold_reads:
+                await asyncio.sleep(rng.uniform(0, 2))
+                rng.choice(self.cluster.nodes).disk.evict(rng.choice(COLD_READ_S))
 
     async def watch(self, recorder: HistoryRecorder) -> None:
         async with asyncio.TaskGroup() as tasks:
@@ -177,8 +201,13 @@ class SimulatedTarget:
         self.invariants.recovery.note_damage(node, disk, path, content)
         if content is None:
             await disk.remove(path)
-        else:
+        elif disk.exists(path):
             disk.overwrite(path, content)
+        else:
+            await disk.write_atomic(path, content)
+
+    async def patch_data_file(self, node: int, path: str, position: int, data: bytes) -> None:
+        self.cluster.node(node).disk.patch(path, position, data)
 
     async def erase_data(self, node: int) -> None:
         self.invariants.recovery.forget_files(node)

@@ -47,6 +47,8 @@ class SeedResult(msgspec.Struct):
     cpu_seconds: float
     trace: str
     key: str = ""
+    features: tuple[str, ...] = ()
+    """The features of the scenario that this seed has."""
 
 
 def run_seeds(scenario: ChaosScenario, count: int, jobs: int, state: Path | None) -> list[SeedResult]:
@@ -133,6 +135,7 @@ def _run_seed(scenario: ChaosScenario) -> SeedResult:
         virtual_seconds=history.end,
         cpu_seconds=time.process_time() - began_s,
         trace=trace,
+        features=history.run.scenario.chosen_features,
     )
 
 
@@ -146,12 +149,13 @@ def report_seeds(
     options, as_written = f"--seed {worst.seed}", load_scenario(name)
     if scenario.seconds != as_written.seconds:
         options += f" --minutes {scenario.seconds / 60}"
-    if scenario.nodes != as_written.nodes:
+    if (scenario.nodes, scenario.features) != (as_written.nodes, as_written.features):
         options += f" --nodes {scenario.nodes}"
     command, test = f"ottla simulate {shlex.quote(name)} {options}", ""
     if not json:
         for each in results if len(results) == 1 else bad[:LISTED_MAX]:
-            echo(f"seed {each.seed}: {each.explanation}")
+            features = f" ({', '.join(each.features)})" if each.features else ""
+            echo(f"seed {each.seed}{features}: {each.explanation}")
         virtual_s, cpu_s = sum(each.virtual_seconds for each in results), sum(each.cpu_seconds for each in results)
         faults = sum(sum(each.faults.values()) for each in results)
         echo(

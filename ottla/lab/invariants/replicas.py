@@ -18,12 +18,23 @@ from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers, iter_validated
 from ottla.storage.errors import LogDamagedError
 
+ALL_REPLICAS = "*"
+"""Stands for all folders of a node among the damaged replicas."""
+
 
 class ReplicaInvariants:
     """Compares the replicas with the committed batches, with each other, and with their disks."""
 
-    def __init__(self, cluster: SimCluster, damaged: Collection[int] = ()) -> None:
-        """damaged: nodes that are not checked, because a fault has destroyed their data. The caller may change it."""
+    def __init__(
+        self, cluster: SimCluster, damaged: Collection[int] = (), damaged_replicas: Collection[tuple[int, str]] = ()
+    ) -> None:
+        """The caller may change both collections.
+
+        damaged: nodes that are not checked, because a fault has destroyed their data. damaged_replicas: the node and
+        folder of single replicas that are not checked until their repair.
+        """
+        self._damaged_replicas = damaged_replicas
+        self._ever_damaged_replicas: set[tuple[int, str]] = set()
         self._cluster = cluster
         self._damaged = damaged
         self._ever_damaged: set[int] = set()
@@ -34,6 +45,7 @@ class ReplicaInvariants:
         self._leaders: dict[tuple[TopicIdPartition, int], int] = {}
         # (the highest high watermark of any replica so far, the leader epoch of the record before it)
         self._committed: dict[TopicIdPartition, tuple[int, int]] = {}
+        self._lowest_min_isr: dict[TopicIdPartition, int] = {}
         self._image = EMPTY_IMAGE
 
     def check_roles(self) -> None:
@@ -44,7 +56,7 @@ class ReplicaInvariants:
             if broker.image.offset > self._image.offset:
                 self._image = broker.image
             for identity, partition in broker.replicas.partitions.items():
-                if _is_checked(partition):
+                if self.is_checked(broker, partition):
                     replicas[identity, broker.node_id] = partition
                     self._note_committed(partition)
         for topic, number, found in self._image.partitions():
@@ -62,7 +74,7 @@ class ReplicaInvariants:
             if each.image.offset > self._image.offset:
                 self._image = each.image
             replica = each.replicas.partitions.get(identity)
-            if replica is not None and _is_checked(replica):
+            if replica is not None and self.is_checked(each, replica):
                 replicas[each.node_id] = replica
         found = self._image.partition(*identity)
         if replicas.get(broker.node_id) is partition and found is not None:
@@ -77,6 +89,7 @@ class ReplicaInvariants:
     def intact_brokers(self) -> list[Broker]:
         """Return the running brokers whose data no fault is destroying."""
         self._ever_damaged.update(self._damaged)
+        self._ever_damaged_replicas.update(self._damaged_replicas)
         return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]
 
     def never_damaged_brokers(self) -> list[Broker]:
@@ -91,6 +104,8 @@ class ReplicaInvariants:
     def _check_candidate(self, node_id: int, candidate: Partition) -> None:
         offset, epoch = self._committed.get(candidate.identity, (0, 0))
         log = candidate.log
+        if offset <= _restored_end(candidate):
+            return
         assert log.synced_offset >= offset, (
             f"{candidate.name} on node {node_id}, which may be elected: "
             f"its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
@@ -107,14 +122,56 @@ class ReplicaInvariants:
         for broker in brokers:
             self._check_stray_logs(broker)
             for partition in broker.replicas.partitions.values():
-                if _is_checked(partition):
+                if self.is_checked(broker, partition):
                     self._check_replica(broker, partition)
                     self._check_leader(broker, partition, brokers)
+                else:
+                    self._checked_to.pop(partition, None)
+
+    def check_all_intact(self) -> None:
+        """Read every replica again from its start, when all damage should be repaired. Raises AssertionError."""
+        for broker in self._cluster.brokers():
+            for partition in broker.replicas.partitions.values():
+                where, log = f"{partition.name} on node {broker.node_id}", partition.log
+                assert partition.offline is None, f"{where} is offline at the end: {partition.offline}"
+                offset = log.local_start_offset
+                while offset < log.log_end_offset:
+                    try:
+                        batches = log.read(offset, 1 << 20, end_offset=log.log_end_offset)
+                    except OttlaError as error:
+                        raise AssertionError(f"{where} is damaged at the end: {error}") from error
+                    _check_checksums(where, batches)
+                    headers = [header for _, header in iter_headers(batches)]
+                    assert headers or log.config.compacts, f"{where} has no records from {offset} at the end"
+                    for header in () if log.config.compacts else headers:
+                        assert header.base_offset <= offset, f"{where} lacks offset {offset} at the end"
+                        offset = header.next_offset
+                    offset = headers[-1].next_offset if headers else log.log_end_offset
+        self._checked_to.clear()
+        self.check_logs()
+
+    def committed_end(self, partition: Partition) -> int:
+        """Return the highest high watermark that any replica of this partition has had."""
+        return self._committed.get(partition.identity, (0, 0))[0]
+
+    def is_checked(self, broker: Broker, replica: Partition) -> bool:
+        """Return whether a replica must be intact and keep what it has committed."""
+        if self._damaged_replicas and any(
+            (broker.node_id, folder) in self._damaged_replicas for folder in (replica.log.folder, ALL_REPLICAS)
+        ):
+            return False
+        return replica.offline is None and replica.log.offline is None and replica.log.config.flush == "sync"
+
+    def readable_brokers(self) -> list[Broker]:
+        """Return the brokers that were never damaged as a whole, and that have no damaged replica now."""
+        nodes = {node for node, _ in self._damaged_replicas}
+        return [broker for broker in self.never_damaged_brokers() if broker.node_id not in nodes]
 
     def _check_stray_logs(self, broker: Broker) -> None:
         """Check that ordinary failovers leave no stray log. Raises AssertionError."""
         strays = broker.replicas.stray_logs.known
-        if strays and not self._ever_damaged and not broker.image.unclean_elections:
+        had_damage = self._ever_damaged or any(node == broker.node_id for node, _ in self._ever_damaged_replicas)
+        if strays and not had_damage and not broker.image.unclean_elections:
             assert broker.driver.node.membership.recoveries, f"node {broker.node_id} has stray logs: {strays}"
 
     def _check_served(self, broker: Broker) -> None:
@@ -176,16 +233,25 @@ class ReplicaInvariants:
     def _check_durable(self, partition: Partition, state: LeaderState, intact: list[Broker]) -> None:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
-            found.log.synced_offset
+            max(found.log.synced_offset, _restored_end(found))
             for broker in intact
             if broker.node_id in state.replicas
             and (found := broker.replicas.partitions.get(partition.identity)) is not None
+            and (broker.node_id, found.log.folder) not in self._damaged_replicas
         ]
+        # A higher setting does not apply to earlier commits.
+        needed = min(state.effective_min_isr, self._lowest_min_isr.get(partition.identity, len(state.replicas)))
+        self._lowest_min_isr[partition.identity] = needed
         if len(holders) == len(state.replicas):
-            safe = sorted(holders, reverse=True)[state.effective_min_isr - 1]
+            safe = sorted(holders, reverse=True)[needed - 1]
             assert state.high_watermark <= safe, (
-                f"{partition.name}: {state.high_watermark} is committed, {state.effective_min_isr} disks hold {safe}"
+                f"{partition.name}: {state.high_watermark} is committed, {needed} disks hold {safe}"
             )
+
+
+def _restored_end(replica: Partition) -> int:
+    """Return the end of the records in the object store if the log is empty: a restored tiered log begins there."""
+    return replica.remote.end_offset if replica.log.local_start_offset == replica.log.log_end_offset else 0
 
 
 def _check_checksums(where: str, batches: memoryview) -> None:
@@ -193,7 +259,3 @@ def _check_checksums(where: str, batches: memoryview) -> None:
         list(iter_validated(batches))
     except OttlaError as error:
         raise AssertionError(f"{where}: its log returns damaged bytes (S3): {error}") from error
-
-
-def _is_checked(replica: Partition) -> bool:
-    return replica.offline is None and replica.log.offline is None and replica.log.config.flush == "sync"

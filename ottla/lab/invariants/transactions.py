@@ -33,7 +33,9 @@ class TransactionInvariants:
                 coordinator, log = shard.require_loaded(), shard.partition.log
                 if coordinator.applied_offset + 1 != log.log_end_offset:
                     continue
-                latest = {record.key: record.value for _, batches in _reads(log) for record in decode_batches(batches)}
+                latest = {
+                    record.key: record.value for _, batches in read_whole_log(log) for record in decode_batches(batches)
+                }
                 replayed = dict(decode_record(key, value) for key, value in latest.items() if key and value)
                 assert coordinator.committed == replayed, (
                     f"node {broker.node_id} coordinates {coordinator.committed}, but its log has {replayed}"
@@ -43,7 +45,7 @@ class TransactionInvariants:
         log = partition.log
         # By producer id: the offset of each batch without a marker so far, and whether the index calls it aborted.
         pending: dict[int, list[tuple[int, bool]]] = {}
-        for start, batches in _reads(log):
+        for start, batches in read_whole_log(log):
             aborted = AbortedBatches(log.aborted_transactions(start, end_offset(batches)))
             for position, header in iter_headers(batches):
                 if marker := marker_at(batches, position, header):
@@ -60,7 +62,8 @@ class TransactionInvariants:
         assert live == replayed, f"{where}: the open transactions are {live}, but its log has {replayed}"
 
 
-def _reads(log: PartitionLog) -> Iterator[tuple[int, memoryview]]:
+def read_whole_log(log: PartitionLog) -> Iterator[tuple[int, memoryview]]:
+    """Yield the first offset and the batches of each read. Raises the errors of the log."""
     offset = log.local_start_offset
     while offset < log.log_end_offset and len(batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
         yield offset, batches

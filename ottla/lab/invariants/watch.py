@@ -10,6 +10,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.invariants.compaction import CompactionInvariant
 from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, OffsetReplayInvariant, check_groups
 from ottla.lab.invariants.leases import lease_problems
 from ottla.lab.invariants.metadata import check_image
@@ -32,10 +33,13 @@ REACTION_S = 0.01
 class InvariantWatch:
     """Runs the checks after each election, each change of the metadata, and each move of a high watermark."""
 
-    def __init__(self, cluster: SimCluster, damaged: Collection[int]) -> None:
-        """damaged: as for ReplicaInvariants."""
+    def __init__(
+        self, cluster: SimCluster, damaged: Collection[int], damaged_replicas: Collection[tuple[int, str]] = ()
+    ) -> None:
+        """damaged, damaged_replicas: as for ReplicaInvariants."""
         self._cluster = cluster
-        self._replicas = ReplicaInvariants(cluster, damaged)
+        self._replicas = ReplicaInvariants(cluster, damaged, damaged_replicas)
+        self._compaction = CompactionInvariant(self._replicas)
         self._raft = RaftInvariants()
         self._classic_groups = ClassicGroupInvariant()
         self._offset_replay = OffsetReplayInvariant()
@@ -59,8 +63,9 @@ class InvariantWatch:
     async def _sweep_periodically(self) -> None:
         for sweep in count():
             self._request_sweep()
-            for broker in () if sweep % SWEEPS_PER_REPLAY else self._replicas.never_damaged_brokers():
+            for broker in () if sweep % SWEEPS_PER_REPLAY else self._replicas.readable_brokers():
                 self._transactions.check_transactions(broker)
+                self._compaction.check_final_values(broker)
             if before := set(self._problems()):
                 await asyncio.sleep(REACTION_S)
                 for problem in self._problems():
@@ -69,7 +74,7 @@ class InvariantWatch:
 
     def _problems(self) -> Iterator[str]:
         """Yield the states that a node must leave within REACTION_S."""
-        undamaged = self._replicas.never_damaged_brokers()
+        undamaged = self._replicas.readable_brokers()
         for broker in self._cluster.brokers():
             node = self._cluster.node(broker.node_id)
             if node.listens and not node.is_paused:
@@ -77,6 +82,13 @@ class InvariantWatch:
                 yield from metadata_log_problems(broker.node_id, node.disk)
                 if broker in undamaged:
                     yield from self._offset_replay.replay_problems(broker)
+
+    def check_at_rest(self) -> None:
+        """Check that every replica is intact, in a healthy cluster without clients. Raises AssertionError."""
+        self._replicas.check_all_intact()
+        for broker in self._cluster.brokers():
+            self._transactions.check_transactions(broker)
+            self._compaction.check_final_values(broker)
 
     def forget_quorum(self) -> None:
         """Call this after `ottla quorum recover`, which may lose committed entries of the metadata log."""

@@ -13,7 +13,18 @@ from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
 from ottla.chaos.history import decode_history
-from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, TransactionWorkload, Workload
+from ottla.chaos.run import ChaosRun
+from ottla.chaos.scenario import (
+    AppWorkload,
+    ChaosScenario,
+    FaultRule,
+    Feature,
+    Guarantees,
+    SimulatorOptions,
+    StorageWorkload,
+    TransactionWorkload,
+    Workload,
+)
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
 from ottla.chaos.targets.processes import ProcessTarget
 from tests.tracked import ROOT
@@ -40,6 +51,11 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("nodes = 5\n[[faults]]\nkinds = ['lose-majority']", "use 3 nodes"),
         ("[[faults]]\nkinds = ['slow']\namount = -1", "only clock faults"),
         ("[[faults]]\nkinds = ['kill']\nroles = ['transaction-leader']", "needs a transactional id"),
+        ("[[faults]]\nkinds = ['cut']\nlasting = true", "seconds = 14 or more"),
+        ("[[faults]]\nkinds = ['rot']\ndamage = 'lose-folder'", "cannot cause the damage"),
+        ("[[faults]]\nkinds = ['kill']\nroles = ['host']", "nodes that share hosts"),
+        ("[[features]]\nname = 'a'\nchance = 0\nadds = { minutes = 3 }", "unknown field `minutes`"),
+        ("[[features]]\nname = 'a'\nchance = 0\nadds = {}\nrequires = 'b'", "define that one before it"),
     ],
 )
 def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str) -> None:
@@ -59,6 +75,24 @@ def test_faults_that_last_longer_than_their_interval_do_not_all_count_as_planned
     assert count_in_time(plan_faults(scenario, 0), scenario) == 4
 
 
+def test_the_seeds_choose_every_feature_and_combine_them() -> None:
+    scenario = load_scenario("random")
+    chosen = [scenario.with_features_of(seed) for seed in range(100)]
+    assert all(plan_faults(concrete, 0) for concrete in chosen)
+    assert {name for concrete in chosen for name in concrete.chosen_features} == {
+        feature.name for feature in scenario.features
+    }
+    assert any(concrete.transactions and concrete.storage and concrete.nodes == 5 for concrete in chosen)
+    assert all("backup" in concrete.chosen_features for concrete in chosen if "tiering" in concrete.chosen_features)
+    assert {load_scenario("random", nodes=4).with_features_of(seed).nodes for seed in range(20)} == {4}
+
+
+def test_a_scenario_of_the_simulator_is_refused_for_real_processes(tmp_path: Path) -> None:
+    scenario = load_scenario("random", seed=0)
+    with pytest.raises(ChaosError, match="use `ottla simulate`"):
+        ChaosRun(scenario, ProcessTarget(scenario, tmp_path), "topic")
+
+
 def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
     assert {a * 10 + b for a, b in links_of("bridge", 1, [2, 3, 4, 5]) if a < b} == {24, 25, 34, 35}
     assert {a * 10 + b for a, b in links_of("minority", 1, [2, 3, 4, 5]) if a < b} == {13, 14, 15, 23, 24, 25}
@@ -66,7 +100,17 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
     page = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8")
-    tables = ChaosScenario, Workload, AppWorkload, TransactionWorkload, FaultRule, Guarantees
+    tables = (
+        ChaosScenario,
+        Workload,
+        AppWorkload,
+        TransactionWorkload,
+        FaultRule,
+        Guarantees,
+        StorageWorkload,
+        SimulatorOptions,
+        Feature,
+    )
     keys = [key for each in tables for key in each.__struct_fields__]
     assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
     blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))

@@ -14,7 +14,16 @@ from msgspec.structs import replace
 from typer.testing import CliRunner
 
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Workload
+from ottla.chaos.scenario import (
+    AppWorkload,
+    ChaosScenario,
+    FaultRule,
+    Guarantees,
+    SimulatorOptions,
+    StorageWorkload,
+    TransactionWorkload,
+    Workload,
+)
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.chaos.targets.simulated import _SimulatedAdmin
@@ -28,7 +37,24 @@ pytestmark = pytest.mark.level("ci")
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
 
-@pytest.mark.parametrize("kind", [each for each in KINDS if each not in ("rolling-upgrade", "memory-pressure")])
+@pytest.mark.parametrize(
+    "kind",
+    [
+        each
+        for each in KINDS
+        if each
+        not in (
+            "rolling-upgrade",
+            "memory-pressure",
+            "rot",
+            "damage-at-restart",
+            "damage-at-outage",
+            "read-errors",
+            "clock-at-outage",
+            "clock-at-boot",
+        )
+    ],
+)
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
     # The other nodes have no clients to respond to.
     roles = ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
@@ -39,9 +65,48 @@ def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
         assert [each.kind for each in verdict.faults] == [kind]
 
 
-@pytest.mark.parametrize("seed", seeds(4))
+@pytest.mark.parametrize("seed", seeds(16))
 def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
-    verdict = simulate_scenario(load_scenario("random", seed=seed, nodes=5 if seed % 4 == 3 else 3)).verdict
+    verdict = simulate_scenario(load_scenario("random", seed=seed)).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_records_survive_faults_and_restores(seed: int) -> None:
+    scenario = load_scenario("random", seed=seed, seconds=10, fault_every=5).with_features("backup")
+    # Busy clients, so that some write between the steps of every restore point.
+    scenario = replace(
+        scenario,
+        node_config=scenario.node_config | {"backup.interval.ms": "1000"},
+        workload=LIGHT,
+        storage=StorageWorkload(("tiered", "chained"), rate=6),
+        transactions=TransactionWorkload(("grpc", "kafka-890"), ("grpc",), rate=3, timeout_seconds=3),
+        simulator=SimulatorOptions(restores=4),
+    )
+    verdict = simulate_scenario(scenario).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert [verdict.checks[name] for name in ("wrong-read", "wrong-restore")] == [0, 0]
+
+
+@pytest.mark.parametrize("name", ["slow-disk"])
+def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
+    scenario = load_scenario(name, seed=0)
+    verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert 0 in (verdict.checks["unrepaired"], verdict.checks["no-adaptation"])
+
+
+@pytest.mark.parametrize(("detects", "anomaly"), [("false", "no-adaptation"), ("true", "judged-slow")])
+def test_the_checks_of_a_slow_node_can_fail(detects: str, anomaly: str) -> None:
+    scenario = load_scenario("slow-disk", seed=0, node_config={"slow.broker.detection.enable": detects})
+    verdict = simulate_scenario(replace(scenario, workload=LIGHT, guarantees=Guarantees(no_slow_nodes=True))).verdict
+    assert {found.name for found in verdict.anomalies} == {anomaly}
+
+
+def test_an_app_and_transactions_run_together() -> None:
+    """The invariant of retries reads all topics, and must get past transaction markers."""
+    scenario = load_scenario("random", seed=0, seconds=6).with_features("handlers", "transactions")
+    verdict = simulate_scenario(replace(scenario, faults=())).verdict
     assert verdict.result == "pass", verdict.explanation
 
 

@@ -16,6 +16,7 @@ from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
 from ottla.errors import ErrorCode
 from ottla.lab.outside.brokers import PASSING, check
+from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
 from ottla.wire.errors import WireError
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
@@ -157,13 +158,17 @@ class _BatchSender:
         values, self._unsent = self._unsent, []
         builder = BatchBuilder()
         for value in values:
-            builder.append(self._setup.timestamp_ms(), None, value.encode(), ())
+            builder.append(self._setup.timestamp_ms(), None, value.encode(), self._setup.padding)
+        compression = Compression.ZSTD if self._setup.padding else Compression.NONE
         if self._is_idempotent:
             records = builder.build(
-                producer_id=self._producer_id, producer_epoch=self._epoch, base_sequence=self._sequence
+                producer_id=self._producer_id,
+                producer_epoch=self._epoch,
+                base_sequence=self._sequence,
+                compression=compression,
             )
         else:
-            records = builder.build()
+            records = builder.build(compression=compression)
         self._sequence += len(values)
         self._unacknowledged.append(_SealedBatch(values, records))
 

@@ -1,0 +1,70 @@
+"""Checks that a cluster serves its clients normally again while a fault of one node lasts."""
+
+import math
+from collections.abc import Iterator, Sequence
+from statistics import median
+
+from ottla.chaos.checkers.anomaly import Anomaly
+from ottla.chaos.checkers.consumers import first_deliveries
+from ottla.chaos.checkers.host import host_delay_s
+from ottla.chaos.history import ClientStarted, FaultInjected, History, SendOp
+from ottla.chaos.scenario import ADAPTATION_S, BASELINE_S
+
+FACTOR, SLACK_S = 3, 0.5
+"""A latency is normal up to FACTOR times the median before the fault, plus SLACK_S for a change of the leader."""
+DELIVERY_SLACK_S = 2.0
+"""How much later than its acknowledgement a consumer may receive a record."""
+
+
+def check_adaptation(history: History) -> Iterator[Anomaly]:
+    """Find the slowest acknowledgement and the slowest delivery of each lasting fault, if they are not normal.
+
+    Groups are not judged, because a rebalance takes seconds without any fault.
+    """
+    consumers = {client.client for client in history.of_type(ClientStarted) if client.reads and not client.group}
+    deliveries = {name: times for name, times in first_deliveries(history).items() if name in consumers}
+    for fault, before, during in _sends_around_faults(history):
+        if not before or not during:
+            continue
+        normal_s = median(send.time - send.start for send in before)
+        limit_s = FACTOR * normal_s + SLACK_S
+        slowest = max(during, key=_latency_s)
+        if _latency_s(slowest) > limit_s:
+            text = (
+                f"{slowest.start - fault.start:.1f} s after the start of the {fault}, {slowest.client} waited "
+                f"{slowest.time - slowest.start:.2f} s for partition {slowest.partition}; {normal_s:.3f} s were normal"
+            )
+            host_explains = _latency_s(slowest) - host_delay_s(history, slowest.start, slowest.time) <= limit_s
+            yield Anomaly("no-adaptation", slowest.start, text, (fault, slowest), host_explains)
+        for name, times in deliveries.items():
+            waits = [(times.get(send.value, history.end) - send.time, send) for send in during if send.status == "ok"]
+            waited_s, send = max(waits, key=lambda wait: wait[0], default=(0.0, slowest))
+            if waited_s > DELIVERY_SLACK_S:
+                text = (
+                    f"{send.time - fault.start:.1f} s after the start of the {fault}, {name} waited {waited_s:.2f} s "
+                    f"for a record of partition {send.partition}"
+                )
+                host_explains = waited_s - host_delay_s(history, send.time, send.time + waited_s) <= DELIVERY_SLACK_S
+                yield Anomaly("no-adaptation", send.time, text, (fault, send), host_explains)
+
+
+def doubts_about_adaptation(history: History) -> Iterator[str]:
+    """Return a sentence for each lasting fault that could not be judged."""
+    for fault, before, during in _sends_around_faults(history):
+        if not before or not during:
+            yield f"No record was sent {'during' if before else 'just before'} the {fault}: raise `rate`."
+
+
+def _sends_around_faults(history: History) -> Iterator[tuple[FaultInjected, Sequence[SendOp], Sequence[SendOp]]]:
+    """Yield each lasting fault, the sends just before it, and those that must be served normally during it."""
+    sends = history.of_type(SendOp)
+    for fault in history.faults:
+        if fault.lasting:
+            before = [send for send in sends if fault.start - BASELINE_S <= send.start and send.time <= fault.start]
+            # The end of a fault may disturb the last sends, for example when leaders move back.
+            during = [send for send in sends if fault.start + ADAPTATION_S <= send.start <= fault.time - 1]
+            yield fault, before, during
+
+
+def _latency_s(send: SendOp) -> float:
+    return send.time - send.start if send.status == "ok" else math.inf

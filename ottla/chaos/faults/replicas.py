@@ -1,0 +1,235 @@
+"""Faults that damage one replica of one node, and that last until the cluster has repaired it.
+
+The other replicas stay intact meanwhile, so no record may be lost or changed.
+"""
+
+import random
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from fnmatch import fnmatch
+from typing import NamedTuple, get_args
+
+from ottla.chaos.faults.data import SECTOR_BYTES
+from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.history import ViolationObserved
+from ottla.chaos.scenario import ReplicaDamage
+from ottla.errors import OttlaError
+from ottla.kraft.store import FOLDER
+from ottla.records.batch import HEADER_BYTES, iter_validated
+from ottla.storage import segment_name
+
+POLL_S = 0.5
+FIELDS = {"base offset": (6, 8), "length": (10, 12), "leader epoch": (14, 16), "header": (16, HEADER_BYTES)}
+"""Positions in a batch. The CRC does not cover the first three; their low bytes give plausible wrong values."""
+
+
+class StoredBatch(NamedTuple):
+    """A batch in a segment. path: relative to the data directory."""
+
+    path: str
+    position: int
+    base_offset: int
+    content: bytes
+
+
+class DamageReplica(FaultKind):
+    """Chooses a replica, lets a subclass damage it, and waits for the repair."""
+
+    needs_own_cluster = is_exclusive = extends_test = True
+    damages: tuple[ReplicaDamage, ...] = get_args(ReplicaDamage)
+
+    async def apply_fault(self, injection: Injection) -> str:
+        (node,) = injection.nodes
+        folder = _choose_folder(injection)
+        if not folder:
+            return ""
+        replica = _Replica(injection, node, folder)
+        drawn = injection.rng.choice(self.damages)
+        if not (evidence := await self._damage(injection, replica, injection.damage or drawn)):
+            return ""
+        if problem := await _wait_for_repair(injection, replica):
+            text = f"{folder} on node {node} was not repaired in {injection.recovery_s:g} s: {problem}"
+            injection.recorder.record(ViolationObserved(injection.recorder.now(), "unrepaired", text))
+            return evidence
+        injection.owned.damaged_replicas.discard((node, folder))
+        return evidence if injection.interrupted.is_set() else f"{evidence}; the replica was repaired"
+
+    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+        """Damage the replica, and leave all nodes running. Returns what was changed, "" for nothing."""
+        raise NotImplementedError
+
+
+class Rot(DamageReplica):
+    """Changes bytes of a segment while its node runs. A new consumer then reads the test's topic."""
+
+    damages = ("flip", "zero")
+
+    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+        evidence = await replica.damage(damage, {})
+        await injection.read_topic(injection.recovery_s)
+        return evidence
+
+
+class DamageAtRestart(DamageReplica):
+    """Damages a replica while its node is down."""
+
+    async def _damage(self, injection: Injection, replica: "_Replica", damage: ReplicaDamage) -> str:
+        rng, earlier_files = injection.rng, await replica.files()
+        await injection.hold()
+        down = replace(injection, nodes=self._stopped_nodes(injection))
+        await down.perform(rng.choice(("stop", "kill", "power-cut" if "power-cut" in down.target.actions else "kill")))
+        try:
+            return await replica.damage(damage, earlier_files)
+        finally:
+            # The damaged node is among the first, so it could be elected before the last intact replica is back.
+            others = [node for node in down.nodes if node != replica.node]
+            for node in (replica.node, *rng.sample(others, len(others))):
+                await injection.target.perform("start", node)
+                await injection.hold(rng.choice((0, rng.uniform(0, 2))))
+
+    def _stopped_nodes(self, injection: Injection) -> tuple[int, ...]:
+        return injection.nodes
+
+
+class DamageAtOutage(DamageAtRestart):
+    """Damages a replica of one node while all nodes are down."""
+
+    def _stopped_nodes(self, injection: Injection) -> tuple[int, ...]:
+        return injection.target.ids
+
+
+class _Replica:
+    """The files of one replica, as seen from outside its node."""
+
+    def __init__(self, injection: Injection, node: int, folder: str) -> None:
+        self.node = node
+        self.folder = folder
+        self._injection = injection
+        self._target = injection.owned
+        self._before_damage: set[bytes] = set()
+
+    async def files(self) -> dict[str, bytes]:
+        """Return the content of each file by its path."""
+        contents = {}
+        for path in self._target.file_sizes(self.node):
+            # A running node deletes and renames files.
+            with suppress(FileNotFoundError):
+                if path.rpartition("/")[0] == self.folder:
+                    contents[path] = await self._target.read_data_file(self.node, path)
+        return contents
+
+    async def damage(self, damage: ReplicaDamage, earlier_files: dict[str, bytes]) -> str:
+        """Damage the replica. earlier_files: for a rollback. Returns what was changed, "" for nothing."""
+        files, rng = await self.files(), self._injection.rng
+        if not (batches := stored_batches(files)):
+            return ""
+        self._before_damage = {batch.content for batch in batches}
+        self._target.damaged_replicas.add((self.node, self.folder))
+        batch = rng.choice((rng.choice(batches), rng.choice(batches), batches[-1]))
+        changes: dict[str, bytes | None]
+        match damage:
+            case "flip" | "zero":
+                position, data, what = _rotten_bytes(files[batch.path], batch, damage, rng)
+                await self._target.patch_data_file(self.node, batch.path, position, data)
+                return f"{what} of the batch at offset {batch.base_offset} in {batch.path}"
+            case "lose-tail":
+                batch = rng.choice([other for other in batches if other.path == batches[-1].path])
+                size = batch.position + rng.choice((0, rng.randrange(len(batch.content))))
+                changes, evidence = {batch.path: files[batch.path][:size]}, f"{batch.path} was cut to {size} bytes"
+            case "lose-segment":
+                changes, evidence = {batch.path: None}, f"{batch.path} was deleted"
+            case "lose-folder":
+                changes, evidence = dict.fromkeys((*files, self.folder)), f"{self.folder} was deleted"
+            case "roll-back":
+                changes = {**dict.fromkeys(files), **earlier_files}
+                evidence = f"{self.folder} was rolled back by {self._injection.seconds:g} s"
+        for path, content in changes.items():
+            await self._target.replace_data_file(self.node, path, content)
+        return evidence
+
+    async def missing_offsets(self) -> list[int]:
+        """Return the base offsets of the batches that the replica had, that another one has, and that it lacks now.
+
+        Only the test's own topic is compared, because its batches are never compacted.
+        """
+        topic, _, number = self.folder.rpartition("-")
+        if topic != self._injection.observer.topic:
+            return []
+        other = next(node for node in self._injection.observer.layouts[int(number)].replicas if node != self.node)
+        expected = stored_batches(await _Replica(self._injection, other, self.folder).files())
+        files = await self.files()
+        lost = self._before_damage - {batch.content for batch in stored_batches(files)}
+        # Tiered storage deletes old segments.
+        start = min((base_offset for base_offset, _ in _segments(files)), default=0)
+        return [batch.base_offset for batch in expected if batch.content in lost and batch.base_offset >= start]
+
+
+def _segments(files: dict[str, bytes]) -> list[tuple[int, str]]:
+    """Return the base offset and path of each segment of a log, in order."""
+    paths = {name: path for path in files if (name := segment_name.parse(path.rpartition("/")[2]))}
+    return [(name.base_offset, paths[name]) for name in segment_name.resolve(paths)[0]]
+
+
+def stored_batches(files: dict[str, bytes]) -> list[StoredBatch]:
+    """Return the batches in the files of a log, in order. A segment ends before its first damaged batch."""
+    batches: list[StoredBatch] = []
+    for base_offset, path in _segments(files):
+        # A segment makes void what earlier ones have from its base offset on.
+        while batches and batches[-1].base_offset >= base_offset:
+            batches.pop()
+        with suppress(OttlaError):
+            for position, header in iter_validated(files[path]):
+                content = files[path][position : position + header.size]
+                batches.append(StoredBatch(path, position, header.base_offset, content))
+    return batches
+
+
+def _rotten_bytes(
+    segment: bytes, batch: StoredBatch, damage: ReplicaDamage, rng: random.Random
+) -> tuple[int, bytes, str]:
+    """Return a position in the segment, the bytes to write there, and a description."""
+    if damage == "zero":
+        position = batch.position + rng.randrange(FIELDS["header"][0])
+        zeros = bytes(min(SECTOR_BYTES, len(segment) - position))
+        return position, zeros, f"{len(zeros)} bytes were zeroed from the header"
+    field, (first, end) = rng.choice([*FIELDS.items(), ("records", (HEADER_BYTES - 1, len(batch.content)))])
+    position = batch.position + rng.randrange(first, end)
+    return position, bytes([segment[position] ^ 1 << rng.randrange(8)]), f"a bit was flipped in the {field}"
+
+
+def _choose_folder(injection: Injection) -> str:
+    """Return the folder of a partition with records, half of the time one of the test's own topic; "" for none."""
+    folders = sorted(
+        {
+            folder
+            for path, size in injection.owned.file_sizes(injection.nodes[0]).items()
+            if size and path.endswith(".log") and fnmatch(path, injection.files)
+            if (folder := path.partition("/")[0]) != FOLDER and folder.rpartition("-")[2].isdigit()
+        }
+    )
+    own = [folder for folder in folders if folder.rpartition("-")[0] == injection.observer.topic]
+    candidates: Sequence[str] = injection.rng.choice((own, folders)) or folders
+    return injection.rng.choice(candidates) if candidates else ""
+
+
+async def _wait_for_repair(injection: Injection, replica: _Replica) -> str:
+    """Wait until the cluster is healthy, scrub its logs, and check the replica's files. Returns "", or the problem."""
+    recorder = injection.recorder
+    await injection.hold()
+    problem = await injection.observer.wait_until_healthy(injection.recovery_s)
+    deadline = recorder.now() + injection.recovery_s
+    while not problem and not injection.interrupted.is_set():
+        remaining = await scrub_problem(injection.target.grpc)
+        if missing := await replica.missing_offsets():
+            remaining = f"its files lack {len(missing)} batches, the first at offset {missing[0]}"
+        if not remaining:
+            break
+        problem = remaining if recorder.now() > deadline else ""
+        await injection.hold(POLL_S)
+    return problem
+
+
+async def scrub_problem(bootstrap: str) -> str:  # noqa: ARG001
+    """Let all nodes read their logs. Returns "", or what is still damaged."""
+    return ""

@@ -1,0 +1,1 @@
+"""Clients and checks for compaction, retention, tiered storage and restores."""

@@ -1,0 +1,163 @@
+"""Restores the backups of a simulated cluster into new clusters, and compares these with the history.
+
+A restore must have every record that was acknowledged before its restore point, all or nothing of each transaction,
+nothing of an aborted one, and the cause of every effect.
+"""
+
+import asyncio
+import math
+import random
+from collections.abc import AsyncIterator
+
+from msgspec.structs import replace
+
+from ottla.chaos.clients.workload import wait_while
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.nemesis import Nemesis
+from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.history import History, PollOp, SendOp, TransactionOp, ViolationObserved
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario, FaultRule, SimulatorOptions
+from ottla.chaos.storage.workload import StorageClients
+from ottla.chaos.storage.written_topics import read_partition
+from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.client.admin import Admin
+from ottla.client.errors import ClientError
+from ottla.clock import wall_ms
+from ottla.errors import OttlaError
+from ottla.v1 import admin_pb2 as pb
+
+URL_KEY = "remote.storage.url"
+LIMIT_S = 90.0
+NO_MORE_BACKUPS = {"backup.interval.ms": "100000000", "backup.retention.ms": "100000000"}
+FAULT_OF_RESTORE = FaultRule(("power-cut", "lose-data", "pause"), seconds=1.5, once=True)
+
+
+class RestoreCheck:
+    """Call `end_backups` when the clients have stopped, and `check_restores` when the cluster has."""
+
+    def __init__(
+        self,
+        scenario: ChaosScenario,
+        source: SimulatedTarget,
+        topic: str,
+        storage: StorageClients,
+        recorder: HistoryRecorder,
+    ) -> None:
+        """Raises ChaosError."""
+        if not scenario.node_config.get(URL_KEY):
+            raise ChaosError(f"`restores` needs backups: set {URL_KEY} in node_config, for example to s3://bucket")
+        self._scenario = scenario
+        self._source = source
+        self._topic = topic
+        self._storage = storage
+        self._recorder = recorder
+        self._rng = random.Random(f"{scenario.seed} restores")
+        self._points: list[pb.RestorePoint] = []
+
+    async def end_backups(self) -> None:
+        """Write the last restore point, and verify those that were written while clients were working."""
+        history = History(self._recorder.events)
+        async with Admin(self._source.grpc) as admin:
+            try:
+                await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=NO_MORE_BACKUPS)
+                await admin.create_restore_point(LIMIT_S)
+                points = (await admin.restore_points()).restore_points
+                self._points = [point for point in points if point.time_ms > self._wall_ms(history.ready_at)]
+                for point in self._points:
+                    for problem in await admin.verify_restore_point(point.key):
+                        self._report(f"{point.key} is damaged: {problem}")
+            except ClientError as error:
+                self._report(f"the backup does not work after the faults: {error}")
+
+    async def check_restores(self) -> None:
+        """Restore random restore points, in turn into one node and into three nodes with a fault."""
+        points = self._rng.sample(self._points, min(len(self._points), self._source.cluster.options.restores))
+        for number, point in enumerate(points, self._rng.randrange(2)):
+            # A task has its own context, in which clients connect to the new cluster.
+            await asyncio.get_running_loop().create_task(self._check_restore(point, 3 if number % 2 else 1))
+
+    def _wall_ms(self, time: float) -> float:
+        """Convert a time of the history."""
+        return wall_ms() + 1000 * (time - self._recorder.now())
+
+    def _report(self, problem: str) -> None:
+        self._recorder.record(ViolationObserved(self._recorder.now(), "wrong-restore", problem))
+
+    async def _check_restore(self, point: pb.RestorePoint, nodes: int) -> None:
+        url, seed = self._scenario.node_config[URL_KEY], self._rng.getrandbits(32)
+        scenario = replace(
+            self._scenario,
+            nodes=nodes,
+            seconds=1.5,
+            faults=(FAULT_OF_RESTORE,) if nodes > 1 else (),
+            node_config=self._scenario.node_config
+            | NO_MORE_BACKUPS
+            | {URL_KEY: self._rng.choice((url, "gs://new", ""))},
+            simulator=SimulatorOptions(yield_chance=self._source.cluster.yield_chance),
+        )
+        target, recorder = SimulatedTarget(scenario, seed), HistoryRecorder()
+        target.cluster.stores = self._source.cluster.stores
+        observer, problems = ClusterObserver(target, self._topic, "", recorder), list[str]()
+        await target.open()
+        try:
+            async with asyncio.TaskGroup() as tasks, Admin(target.grpc) as admin:
+                watchers = tasks.create_task(target.watch(recorder)), tasks.create_task(observer.run())
+                await wait_while(lambda: not all(map(target.has_joined, target.ids)), LIMIT_S, recorder)
+                await admin.restore(url, cluster_id=point.cluster_id, at_ms=point.time_ms)
+                await Nemesis(scenario, target, observer, recorder).inject_faults(plan_faults(scenario, seed))
+                problems += [problem async for problem in self._problems(target.grpc, point)]
+                for task in watchers:
+                    task.cancel()
+        except* (OttlaError, TimeoutError) as errors:
+            problems.append(str(errors.exceptions[0]))
+        finally:
+            await target.close()
+        for problem in (*(event.text for event in recorder.events if isinstance(event, ViolationObserved)), *problems):
+            self._report(f"after a restore of {point.key} into {nodes} nodes, {problem}")
+
+    async def _problems(self, bootstrap: str, point: pb.RestorePoint) -> AsyncIterator[str]:
+        history = History(self._recorder.events)
+        # A restore point has the time of the controller's clock. The last one was written after all faults.
+        has_wrong_time = any(fault.kind.startswith("clock-") for fault in history.faults)
+        time_ms = -math.inf if has_wrong_time and point != self._points[-1] else point.time_ms
+        async for problem in self._storage.problems(bootstrap, time_ms, LIMIT_S):
+            yield problem
+        for partition in range(self._scenario.workload.partitions):
+            if problem := await self._workload_problem(bootstrap, history, partition, time_ms):
+                yield problem
+        if problem := await self._transaction_problem(bootstrap, history, time_ms):
+            yield problem
+
+    async def _workload_problem(self, bootstrap: str, history: History, partition: int, time_ms: float) -> str:
+        content = await read_partition(bootstrap, self._topic, partition, LIMIT_S)
+        restored = {offset: (value or b"").decode() for offset, (_, value) in content.entries.items()}
+        polled = (record for poll in history.of_type(PollOp) for record in poll.records if record[0] == partition)
+        original = {offset: value for _, offset, value in polled}
+        if restored != {offset: value for offset, value in original.items() if offset < content.end}:
+            return f"partition {partition} up to offset {content.end} differs from the original"
+        values = set(restored.values())
+        for send in history.of_type(SendOp):
+            is_due = send.partition == partition and send.status == "ok" and self._wall_ms(send.time) < time_ms
+            if is_due and send.value not in values:
+                return f"{send.value} is missing, although it was acknowledged before the restore point"
+        return ""
+
+    async def _transaction_problem(self, bootstrap: str, history: History, time_ms: float) -> str:
+        """Check the topic of the transactions that keeps all records."""
+        if self._scenario.transactions is None:
+            return ""
+        topic, restored = f"{self._topic}-stream", set[bytes | None]()
+        for partition in range(len(self._scenario.transactions.processors)):
+            content = await read_partition(bootstrap, topic, partition, LIMIT_S)
+            restored.update(value for _, value in content.entries.values())
+        for transaction in history.of_type(TransactionOp):
+            present = {write.value.encode() in restored for write in transaction.writes if write.topic == topic}
+            if len(present) > 1:
+                return f"only a part of {transaction} is present"
+            if True in present and transaction.status == "fail":
+                return f"{transaction} is present, although it was aborted"
+            if False in present and transaction.status == "ok" and self._wall_ms(transaction.time) < time_ms:
+                return f"{transaction} is missing, although it was committed before the restore point"
+        return ""

@@ -1,0 +1,30 @@
+"""The checker for lasting faults, on histories that are written by hand."""
+
+import pytest
+
+from ottla.chaos.checkers.adaptation import check_adaptation, doubts_about_adaptation
+from ottla.chaos.history import ClientStarted, FaultInjected, History, HistoryEvent
+from tests.ottla.chaos.histories import poll, send
+
+FAULT = FaultInjected(25, 5, "slow-disk", "leader:0", (1,), "fsyncs", lasting=True)
+BEFORE = send(4, "0a", took=0.1)
+
+
+@pytest.mark.parametrize(
+    ("events", "anomalies"),
+    [
+        ([send(14, "1b", took=6), send(16, "2c", took=0.7)], 0),
+        ([send(16, "1b", took=0.9)], 1),
+        ([send(16, "1b", "info")], 1),
+        ([ClientStarted(0, "c", reads=True), send(16, "1b"), poll(17, "0a 1b")], 0),
+        ([ClientStarted(0, "c", reads=True), send(16, "1b"), poll(19, "0a 1b")], 1),
+    ],
+)
+def test_the_service_must_be_normal_from_the_tenth_second(events: list[HistoryEvent], anomalies: int) -> None:
+    history = History([FAULT, BEFORE, *events])
+    assert len(list(check_adaptation(history))) == anomalies
+    assert not list(doubts_about_adaptation(history))
+
+
+def test_a_fault_without_sends_proves_nothing() -> None:
+    assert "No record was sent during" in next(doubts_about_adaptation(History([FAULT, BEFORE])))
