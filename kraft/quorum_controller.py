@@ -402,6 +402,8 @@ class QuorumController:
             self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset, stops=stops)
             if self._health.record_heartbeat(request, pending, self._leases.stopping):
                 self._wake.set()
+            if request.is_intact:
+                self._presence.note_intact(request.node_id)
             if result.records:
                 self._unsettled.add(request.node_id)
                 self._wake.set()

@@ -24,9 +24,10 @@ from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, shortage
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_directory import METADATA_FOLDER
 from ottla.storage.partition_log import PartitionLog
 
-FOLDER = "__cluster_metadata-0"
+FOLDER = METADATA_FOLDER
 HARD_STATE_FILE = "quorum-state"
 HARD_STATE_VERSION = 1
 ID_FILE = "directory.id"

@@ -71,6 +71,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} stray logs with records that the topics lack: `ottla stray-logs list` shows them"
 
+      - alert: OttlaReplicaIsDamaged
+        expr: ottla_damaged_replicas > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas that it has not repaired: `ottla cluster check` says why"
+
       - alert: OttlaDiskFillsUp
         expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
         for: 5m

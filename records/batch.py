@@ -10,7 +10,7 @@ Layout (https://kafka.apache.org/documentation/#recordbatch), big-endian, 61 byt
 batch its base offset and leader epoch without touching the checksum.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from struct import Struct
 from sys import maxsize
 from typing import NamedTuple
@@ -184,44 +184,41 @@ def whole_batches(
     buffer: Buffer,
     *,
     end_offset: int,
-    expected: int | None,
-    epochs: tuple[int, int],
-    verified: int = 0,
+    expected: int,
+    epoch_span: Callable[[int], tuple[int, int]],
+    after_gaps: Mapping[int, int] | None = None,
     max_batches: int = maxsize,
 ) -> tuple[int, int, bool]:
     """Return how far undamaged whole batches reach, stopping before one that ends at or past `end_offset`.
 
     Returns (bytes, offset after the last batch or -1, whether damage ended the scan). A batch that is incomplete only
     because the buffer ends is not damage. The CRC does not cover the base offset and the leader epoch, so they are
-    compared with the log's state: `expected`, the first base offset in a log without gaps, and the lowest and highest
-    epoch of the range. The checksums of the first `verified` bytes were checked before.
+    compared with the log's state. expected: the first base offset. after_gaps: position -> base offset, for at least
+    the batches that follow a gap. epoch_span: offset -> its leader epoch, and the offset at which that epoch ends.
 
     This is the read path, so it creates no header objects.
     """
     size, position, next_offset = len(buffer), 0, -1
-    view, low_high = memoryview(buffer), range(epochs[0], epochs[1] + 1)
+    view, right_epoch, epoch_end = memoryview(buffer), -1, -1
     frame, checksum, overhead = _FRAME.unpack_from, crc32c, LENGTH_OVERHEAD
     while size - position >= HEADER_BYTES and max_batches:
         max_batches -= 1
         base, length, epoch, magic, crc, _, last_delta = frame(buffer, position)
-        end = position + length + overhead
-        if (
-            magic != MAGIC
-            or length < HEADER_BYTES - overhead
-            or last_delta < 0
-            or (epoch not in low_high and epoch != -1)
-            or (base != expected if expected is not None else base < next_offset)
-        ):
+        end, last = position + length + overhead, base + last_delta
+        if after_gaps:
+            expected = after_gaps.get(position, expected)
+        if magic != MAGIC or length < HEADER_BYTES - overhead or last_delta < 0 or base != expected:
             return position, next_offset, True
         if end > size:
             break
-        if end > verified and checksum(view[position + CRC_FROM : end]) != crc:
+        if last >= epoch_end:
+            right_epoch, epoch_end = epoch_span(last)
+        if epoch != right_epoch or checksum(view[position + CRC_FROM : end]) != crc:
             return position, next_offset, True
-        if base + last_delta >= end_offset:
+        if last >= end_offset:
             break
-        position, next_offset = end, base + last_delta + 1
-        if expected is not None:
-            expected = next_offset
+        position, next_offset = end, last + 1
+        expected = next_offset
     return position, next_offset, False
 
 
@@ -276,6 +273,7 @@ def empty_batch(header: BatchHeader) -> bytes:
     return seal(header._replace(attributes=attributes, records_count=0), b"")
 
 
-def batch_without_records(offset: int, leader_epoch: int) -> bytes:
-    """Return a batch that only takes one offset, so that a log and its readers continue after a gap."""
-    return seal(BatchHeader(offset, 0, leader_epoch, MAGIC, 0, 0, 0, NO_TIMESTAMP, NO_TIMESTAMP, -1, -1, -1, 0), b"")
+def batch_without_records(offset: int, leader_epoch: int, count: int = 1) -> bytes:
+    """Return a batch that only takes `count` offsets, so that a log and its readers continue after a gap."""
+    header = BatchHeader(offset, 0, leader_epoch, MAGIC, 0, 0, count - 1, NO_TIMESTAMP, NO_TIMESTAMP, -1, -1, -1, 0)
+    return seal(header, b"")

@@ -1,93 +1,39 @@
-"""Scans the batches of a file: to rebuild indexes, to find an offset, and to tell a torn tail from damage."""
-
-from collections.abc import Iterator
-from typing import NamedTuple
+"""Searches the batches of a file: to find an offset, and to tell a torn tail from damage."""
 
 from crc32c import crc32c
 
-from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
+from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, parse_header
 from ottla.records.errors import CorruptBatchError
-from ottla.records.transactions import Marker, marker_at
 from ottla.storage.disk import DiskFile, ReadAt
 
 SCAN_BYTES = 1024 * 1024
 SEEK_BYTES = 8 * 1024
 OFFSET_LEAP_MAX = 2**40
 """A batch found after damage is accepted only if its offset is at most this far ahead."""
-_MAGIC_AT = 16
+MAGIC_AT = 16
 
 
-class Damage(NamedTuple):
-    """From `position` on, the file has no valid record batches."""
+def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[int, int] | None:
+    """Return (base offset, position) of the batch that contains `offset`. start: the same pair for the batch at which
+    the search begins; no offset is missing from there to the position `stop`.
 
-    position: int
-    reason: str
-
-
-class DamageError(Exception):
-    """Ends a scan; `damage` describes why."""
-
-    def __init__(self, damage: Damage) -> None:
-        super().__init__(damage.reason)
-        self.damage = damage
-
-
-def scan_batches(
-    read: ReadAt, position: int, stop: int, *, verify: bool, chunk_bytes: int = SCAN_BYTES
-) -> Iterator[tuple[int, BatchHeader]]:
-    """Return (position, header) of the batches in [position, stop); `verify` checks their CRCs.
-
-    Offsets must increase. Raises DamageError at the first incomplete or invalid batch, and OSError.
+    Returns None if all batches end before. Raises CorruptBatchError, OSError. It checks the CRC of the batches that it
+    passes, but does not read the one that it returns.
     """
-    chunk, origin, next_offset = memoryview(b""), position, 0
+    (expected, position), chunk, origin = start, memoryview(b""), start[1]
     while position < stop:
-        at = position - origin
-        if len(chunk) - at < HEADER_BYTES:
-            chunk, origin, at = read(position, min(chunk_bytes, stop - position)), position, 0
-        try:
-            header = parse_header(chunk, at)
-        except CorruptBatchError as error:
-            raise DamageError(Damage(position, str(error))) from None
-        if position + header.size > stop:
-            raise DamageError(Damage(position, f"a batch of {header.size} bytes is cut off"))
-        if header.last_offset_delta < 0 or header.base_offset < next_offset:
-            raise DamageError(Damage(position, f"offset {header.base_offset} is out of place"))
-        if verify:
-            if len(chunk) - at < header.size:
-                length = max(chunk_bytes, header.size)
-                chunk, origin, at = read(position, min(length, stop - position)), position, 0
-            if crc32c(chunk[at + CRC_FROM : at + header.size]) != header.crc:
-                raise DamageError(Damage(position, "CRC-32C does not match"))
-        yield position, header
-        position += header.size
-        next_offset = header.next_offset
-
-
-def read_marker(file: DiskFile, position: int, header: BatchHeader) -> Marker | None:
-    """Return the marker in a scanned batch, or None if it is another kind of batch. Raises DamageError, OSError."""
-    if not header.is_marker:
-        return None
-    batch = file.read(position, header.size)
-    if crc32c(batch[CRC_FROM:]) != header.crc:
-        raise DamageError(Damage(position, "CRC-32C does not match"))
-    return marker_at(batch, 0, header)
-
-
-def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int, *, contiguous: bool) -> tuple[int, int] | None:
-    """Return (base offset, position) of the first batch that ends at or after `offset`. start: the same pair for the
-    batch at which the search begins.
-
-    Returns None if all batches end before. Raises DamageError, also for a gap in a `contiguous` log, and OSError.
-    """
-    expected = start[0]
-    # If gaps are allowed, only the CRC shows that a batch has a wrong last offset.
-    batches = scan_batches(read, start[1], stop, verify=not contiguous, chunk_bytes=SEEK_BYTES)
-    for position, header in batches:
-        if contiguous and header.base_offset != expected:
-            raise DamageError(Damage(position, f"offset {header.base_offset} instead of {expected}"))
-        expected = header.next_offset
-        if expected > offset:
-            return header.base_offset, position
+        if len(chunk) - (position - origin) < HEADER_BYTES:
+            chunk, origin = read(position, min(SEEK_BYTES, stop - position)), position
+        header = parse_header(chunk, position - origin)
+        if header.base_offset != expected or position + header.size > stop:
+            raise CorruptBatchError(f"the batch at byte {position} has a wrong offset or length")
+        if header.next_offset > offset:
+            return expected, position
+        if len(chunk) - (position - origin) < header.size:
+            chunk, origin = read(position, header.size), position
+        if crc32c(chunk[position - origin + CRC_FROM : position - origin + header.size]) != header.crc:
+            raise CorruptBatchError(f"the CRC-32C of the batch at byte {position} does not match")
+        expected, position = header.next_offset, position + header.size
     return None
 
 
@@ -103,9 +49,9 @@ def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: 
     origin = position
     while origin + HEADER_BYTES <= stop:
         window = bytes(file.read(origin, min(SCAN_BYTES + HEADER_BYTES, stop - origin)))
-        at = window.find(MAGIC, _MAGIC_AT)
-        while 0 <= at < SCAN_BYTES + _MAGIC_AT:
-            begin = at - _MAGIC_AT
+        at = window.find(MAGIC, MAGIC_AT)
+        while 0 <= at < SCAN_BYTES + MAGIC_AT:
+            begin = at - MAGIC_AT
             min_offset = first_offset if origin + begin == position else next_offset + 1
             if _is_batch(file, window, begin, origin, stop, min_offset):
                 return origin + begin

@@ -44,6 +44,13 @@ class DiskFile(Protocol):
         """Do the same as `read`, but raise BlockingIOError instead of waiting for the device."""
         ...
 
+    def read_uncached(self, position: int, length: int) -> memoryview:
+        """Do the same as `read`, but from the device and without filling the page cache, where the system can.
+
+        Nothing else may use this handle, now or later.
+        """
+        ...
+
     def truncate(self, size: int) -> None:
         """Truncate the file to `size` bytes. Raises OSError."""
         ...

@@ -8,7 +8,7 @@ from collections.abc import Callable, Generator, Hashable
 from functools import partial
 from typing import Any, Protocol, TypeVar, cast
 
-from ottla.storage.batch_scan import DamageError
+from ottla.records.errors import CorruptBatchError
 from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.errors import LogDamagedError, NotCachedError
 
@@ -54,7 +54,7 @@ class DiskReads:
     async def _load(self, segment: _Segment, size: int, key: Hashable, job: Callable[[], object]) -> None:
         try:
             result = await segment.disk.read_in_thread(segment.file, job)
-        except (OSError, DamageError, LogDamagedError) as error:
+        except (OSError, CorruptBatchError, LogDamagedError) as error:
             # It counts only if the repeated read still needs these bytes. They may have been deleted or truncated.
             result = error
         self._results[segment, key] = size, result

@@ -54,9 +54,39 @@ class TooManyFilesError(DiskFullError):
 
 
 class LogDamagedError(OttlaError):
-    """Damage in the middle of a log, which is never removed automatically."""
+    """Damage in the middle of a log, which is never truncated."""
 
     code = ErrorCode.KAFKA_STORAGE_ERROR
+
+
+class SegmentDamagedError(LogDamagedError):
+    """A read has met damage. It succeeds on another replica, or after the repair.
+
+    base_offset: that of the segment; None if the log knows the damage already.
+    """
+
+    retriable = True
+
+    def __init__(self, message: str, base_offset: int | None = None) -> None:
+        super().__init__(message)
+        self.base_offset = base_offset
+
+
+class LogChangedError(OttlaError):
+    """A log was truncated, compacted or closed during a copy. The copy can be tried again."""
+
+    code = ErrorCode.KAFKA_STORAGE_ERROR
+    retriable = True
+
+
+class UnusableCopyError(OttlaError):
+    """Another replica's batches do not fit into a damaged range. Only a new copy of the whole log repairs it."""
+
+    code = ErrorCode.KAFKA_STORAGE_ERROR
+
+
+READ_ERRORS = (OSError, SegmentDamagedError)
+"""What a read of a segment raises. `LogState.failed` must see them."""
 
 
 class UnreadableFileError(OttlaError):

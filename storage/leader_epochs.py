@@ -2,6 +2,7 @@
 
 from bisect import bisect_right
 from collections.abc import Iterable
+from sys import maxsize
 from typing import NamedTuple
 
 UNDEFINED_EPOCH = -1
@@ -69,6 +70,16 @@ class LeaderEpochs:
         """Return the epoch in which `offset` was written, or -1 if it is before all known epochs."""
         index = bisect_right(self._starts, offset)
         return self._epochs[index - 1] if index else UNDEFINED_EPOCH
+
+    def span_at(self, offset: int) -> tuple[int, int]:
+        """Return `epoch_at(offset)`, and the offset at which the next epoch begins."""
+        index = bisect_right(self._starts, offset)
+        end_offset = self._starts[index] if index < len(self._starts) else maxsize
+        return self._epochs[index - 1] if index else UNDEFINED_EPOCH, end_offset
+
+    def merged(self, entries: Iterable[tuple[int, int]]) -> "LeaderEpochs":
+        """Return a copy that also knows of these (epoch, offset of one of its batches)."""
+        return LeaderEpochs(sorted([*self.entries(), *entries]))
 
     def truncate_from_end(self, end_offset: int) -> None:
         """Remove the epochs of a truncated log, which now ends at `end_offset`."""

@@ -76,6 +76,8 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
         batches, producer, from_coordinator = batches
     data, checked, _ = validate_batches(batches, log.config, now_ms)
     for _, header in checked:
+        if header.producer_id >= 0:
+            log.require_complete()
         if producer is not None:
             if not header.is_transactional:
                 raise InvalidTransactionStateError("a batch is not transactional: send it without a transactional id")
@@ -100,6 +102,7 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
 
 
 def _append_marker(log: LogState, append: MarkerAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
+    log.require_complete()
     marker, decision_offset = append
     producer_id, epoch = marker.producer
     decision = None if decision_offset is None else (marker.coordinator_epoch, decision_offset)
@@ -158,9 +161,7 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
         log.truncate_fully_and_start_at(expected, log.producers)
     _check_first_epoch(log, headers[0][1])
     placed = [(p, h.base_offset, h.last_offset, h.max_timestamp) for p, h in headers]
-    if not log.active.name.gaps and _has_gaps(headers, log.log_end_offset):
-        log.roll(now, gaps=True)
-    log.append(batches, placed, now, begun_ms)
+    log.append(batches, placed, now, begun_ms, gaps=_has_gaps(headers, log.log_end_offset))
     for position, header in headers:
         log.epochs.assign(header.partition_leader_epoch, header.base_offset)
         log.producers.update(header, header.base_offset, now, marker_at(batches, position, header))

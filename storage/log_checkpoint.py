@@ -40,6 +40,10 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     metadata_level: int = 0
     purged_offset: int | None = None
     """As in `LogState`. Release 0.1.0 does not write it."""
+    damaged_segments: tuple[int, ...] = ()
+    """The sequences of the segments that a start must check. It finds their damage again, or none."""
+    incomplete_from: int | None = None
+    """As in `LogDamage`."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

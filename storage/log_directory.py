@@ -27,12 +27,14 @@ from ottla.storage.disk import Disk, DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
+from ottla.storage.segment_files import SegmentFiles
 
 LOCK_FILE = ".lock"
 META_FILE = "node.meta"
 CLEAN_FILE = ".clean-shutdown"
 IDENTITY_FILE = "partition.meta"
 UNNAMED_FILE = f"{IDENTITY_FILE}.new"
+METADATA_FOLDER = "__cluster_metadata-0"
 DELETED_SUFFIX = "-delete"
 STRAY_SUFFIX = "-stray"
 TRUNCATED_SUFFIX = f"-truncated{STRAY_SUFFIX}"
@@ -141,9 +143,12 @@ class LogDirectory:
                 self._remove_later(folder)
                 continue
             try:
-                identity = self.identity_of(folder) if _LOG_FOLDER.fullmatch(folder) else None
-                if identity is not None:
+                if not _LOG_FOLDER.fullmatch(folder) or folder == METADATA_FOLDER:
+                    continue
+                if identity := self.identity_of(folder):
                     await self._open_log(folder, identity, config_for(identity), now_ms)
+                elif SegmentFiles(self.disk, folder).were_used():
+                    raise UnreadableFileError(f"{folder}/{IDENTITY_FILE} was removed by another program")
             except formats.UnknownFormatError as error:
                 raise formats.UnknownFormatError(f"the log {folder} is from a newer release: {error}") from None
             except OttlaError as error:
@@ -172,15 +177,17 @@ class LogDirectory:
                 f"{folder} and {self.logs[key].folder} both hold partition {identity.partition} of topic "
                 f"{identity.topic_id}"
             )
-        log = await self._opened(folder, config, now_ms)
+        log = await self._opened(folder, config, now_ms, repairable=True)
         self.logs[key] = log
         self.identities[key] = identity
         return log
 
-    async def _opened(self, folder: str, config: LogConfig, now_ms: int) -> PartitionLog:
+    async def _opened(self, folder: str, config: LogConfig, now_ms: int, *, repairable: bool = False) -> PartitionLog:
         """Open a log in a thread, because after a crash everything since the last checkpoint is read."""
         return await self.disk.work(
-            lambda: PartitionLog.open(self.disk, folder, config, clean=self.was_clean, now_ms=now_ms)
+            lambda: PartitionLog.open(
+                self.disk, folder, config, clean=self.was_clean, now_ms=now_ms, repairable=repairable
+            )
         )
 
     async def _flush(self, logs: list[PartitionLog]) -> None:
@@ -232,7 +239,7 @@ class LogDirectory:
     def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
-        if self.disk.exists(f"{folder}/{IDENTITY_FILE}"):
+        if self.disk.exists(folder if folder in self.failed else f"{folder}/{IDENTITY_FILE}"):
             return DataDirectoryError(
                 f"folder {folder} has another log; delete that one before creating one for topic {identity.topic_id}"
             )

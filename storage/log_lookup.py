@@ -6,19 +6,15 @@ If timestamps do not increase, a lookup may have to read every batch of a segmen
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
-from ottla.records.batch import HEADER_BYTES, BatchHeader, validate_batch
+from ottla.records.batch import BatchHeader, iter_headers
 from ottla.records.buffer import Buffer
-from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
 from ottla.records.transactions import AbortedTransaction
-from ottla.storage.batch_scan import DamageError, scan_batches
-from ottla.storage.disk import ReadAt
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_in_steps
-from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
+from ottla.storage.errors import READ_ERRORS, OffsetOutOfRangeError
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
 from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, WithJobs, run_steps_in_turn
@@ -60,7 +56,7 @@ def read(
     end = min(end_offset, log.log_end_offset)
     if offset >= end or not (max_bytes or min_one_batch):
         return _EMPTY
-    segments, epochs = log.segments, (log.epochs.epoch_at(offset), log.epochs.epoch_at(end - 1))
+    segments, epochs = log.segments, log.epochs
     try:
         for index in range(log.segment_index(offset), len(segments)):
             segment = segments[index]
@@ -76,7 +72,7 @@ def read(
             )
             if len(data) or segment.end_offset > offset:
                 return data
-    except OSError as error:
+    except READ_ERRORS as error:
         raise log.failed("read", error) from error
     return _EMPTY
 
@@ -87,6 +83,8 @@ def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads =
     if start >= end or not log.segments[number].has_transactions:
         return []
     try:
+        # A damaged range may have the marker of any transaction.
+        log.segments[number].require_intact(start)
         index, still_open = log.segments[number].transactions(reads), log.producers.transactions.first_offsets
         aborted = list(index.aborted_between(start, end))
         ended_later = {
@@ -95,12 +93,13 @@ def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads =
             if first_offset < min(end, still_open.get(producer_id, end))
         }
         while ended_later and (number := number + 1) < len(log.segments):
+            log.segments[number].require_intact(start)
             markers = log.segments[number].transactions(reads).first_markers
             for producer_id in ended_later.keys() & markers.keys():
                 first_offset, (marker_offset, commit) = ended_later.pop(producer_id), markers[producer_id]
                 if not commit:
                     aborted.append(AbortedTransaction(producer_id, first_offset, marker_offset))
-    except OSError as error:
+    except READ_ERRORS as error:
         raise log.failed("read", error) from error
     return sorted(aborted, key=attrgetter("first_offset"))
 
@@ -128,7 +127,7 @@ async def _search(log: LogState, begin: Search) -> TimestampedOffset | None:
     while True:
         try:
             found = await run_steps_in_turn(_to_the_end(begin()), log.unchanged())
-        except OSError as error:
+        except READ_ERRORS as error:
             raise log.failed("read", error) from error
         if found is not None:
             return found.place
@@ -144,20 +143,17 @@ def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> Wit
     LogDamagedError, OSError.
     """
     for segment in list(log.segments):
-        if segment.max_timestamp < timestamp_ms or segment.end_offset <= log.local_start_offset:
-            continue
         if segment.base_offset >= end_offset:
             break
+        segment.require_intact(log.local_start_offset)
+        if segment.max_timestamp < timestamp_ms or segment.end_offset <= log.local_start_offset:
+            continue
         yield from read_in_steps(segment.load_indexes)
         start = max(log.local_start_offset, segment.times.offset_before(timestamp_ms))
-        headers = _Headers(segment, start)
-        while place := (yield from headers.next()):
-            position, header = place
-            if header.base_offset >= end_offset:
-                break
-            if header.max_timestamp < timestamp_ms:
+        batches = _Batches(log, segment, start)
+        while (batch := (yield from batches.next())) and batch.header.base_offset < end_offset:
+            if batch.header.max_timestamp < timestamp_ms:
                 continue
-            batch = yield from read_in_steps(partial(_read_batch, segment, position, header))
             if record := (yield from batch.first_at_or_after(timestamp_ms, range(log.local_start_offset, end_offset))):
                 return record
     return None
@@ -169,36 +165,30 @@ def _largest(log: LogState, end_offset: int) -> WithJobs[TimestampedOffset | Non
     """
     passed: set[int] = set()
     while True:
-        place = yield from _largest_batch(log, end_offset, passed)
-        if place is None:
+        batch = yield from _largest_batch(log, end_offset, passed)
+        if batch is None:
             return None
-        header = place[2]
-        batch = yield from read_in_steps(partial(_read_batch, *place))
-        if record := (yield from batch.first_at_or_after(header.max_timestamp, range(end_offset))):
+        if record := (yield from batch.first_at_or_after(batch.header.max_timestamp, range(end_offset))):
             return record
-        passed.add(header.base_offset)
+        passed.add(batch.header.base_offset)
 
 
-def _largest_batch(
-    log: LogState, end_offset: int, passed: set[int]
-) -> WithJobs[tuple[Segment, int, BatchHeader] | None]:
+def _largest_batch(log: LogState, end_offset: int, passed: set[int]) -> WithJobs["TimedBatch | None"]:
     """Return the first batch with the largest timestamp in its header, except those in `passed`, whose records did not
     have it.
     """
-    best, place = -1, None
+    best, largest = -1, None
     for segment in list(log.segments):
         if segment.base_offset >= end_offset or segment.end_offset <= log.local_start_offset:
             continue
+        segment.require_intact(log.local_start_offset)
         if segment.max_timestamp <= best:
             continue
-        headers = _Headers(segment, (yield from _first_candidate(log, segment, end_offset, passed)))
-        while candidate := (yield from headers.next()):
-            position, header = candidate
-            if header.next_offset > end_offset:
-                break
-            if header.max_timestamp > best and header.base_offset not in passed:
-                best, place = header.max_timestamp, (segment, position, header)
-    return place
+        batches = _Batches(log, segment, (yield from _first_candidate(log, segment, end_offset, passed)))
+        while (batch := (yield from batches.next())) and batch.header.next_offset <= end_offset:
+            if batch.header.max_timestamp > best and batch.header.base_offset not in passed:
+                best, largest = batch.header.max_timestamp, batch
+    return largest
 
 
 def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: set[int]) -> WithJobs[int]:
@@ -208,63 +198,52 @@ def _first_candidate(log: LogState, segment: Segment, end_offset: int, passed: s
     start = max(log.local_start_offset, segment.base_offset)
     if hint is None or hint[1] < start or hint[1] in passed:
         return start
-    place = yield from _Headers(segment, hint[1]).next()
-    return start if place is None or place[1].next_offset > end_offset else hint[1]
+    batch = yield from _Batches(log, segment, hint[1]).next()
+    return start if batch is None or batch.header.next_offset > end_offset else hint[1]
 
 
-class _Headers:
-    """Reads the batch headers of a segment from an offset on."""
+class _Batches:
+    """Reads the batches of a segment from an offset on."""
 
-    def __init__(self, segment: Segment, offset: int) -> None:
+    def __init__(self, log: LogState, segment: Segment, offset: int) -> None:
+        self._log = log
         self._segment = segment
         self._offset = offset
-        self._position: int | None = None
-        self._headers: deque[tuple[int, BatchHeader]] = deque()
+        self._batches: deque[TimedBatch] | None = None
 
-    def next(self) -> WithJobs[tuple[int, BatchHeader] | None]:
-        """Return the next position and header, or None at the end. Raises LogDamagedError, OSError."""
-        segment = self._segment
-        if not self._headers:
-            if self._position is None:
-                _, self._position = yield from read_in_steps(partial(segment.locate, self._offset))
-            elif self._position < segment.size:
+    def next(self) -> WithJobs["TimedBatch | None"]:
+        """Return the next batch, or None at the end. Raises LogDamagedError, OSError."""
+        if not self._batches:
+            if self._batches is not None:
                 yield None
-            scan = partial(self._scan, self._position, segment.size)
-            self._headers = yield from read_in_steps(lambda reads: reads.from_cache(segment, "headers", scan))
-            if not self._headers:
+            if not (data := (yield from read_in_steps(self._read))):
                 return None
-        position, header = self._headers.popleft()
-        self._position = position + header.size
-        return position, header
+            self._batches = deque(TimedBatch(header, data[at : at + header.size]) for at, header in iter_headers(data))
+        batch = self._batches.popleft()
+        self._offset = batch.header.next_offset
+        return batch
 
-    def _scan(self, start: int, stop: int, read: ReadAt) -> deque[tuple[int, BatchHeader]]:
-        headers: deque[tuple[int, BatchHeader]] = deque()
-        try:
-            for position, header in scan_batches(read, start, stop, verify=False, chunk_bytes=STEP_BYTES):
-                headers.append((position, header))
-                if len(headers) == BATCHES_PER_STEP or position + header.size + HEADER_BYTES > start + STEP_BYTES:
-                    break
-        except DamageError as error:
-            # The search may end before the damage. Otherwise the next scan begins there.
-            if not headers:
-                raise LogDamagedError(f"{self._segment.path} is damaged: {error}") from error
-        return headers
-
-
-def _read_batch(segment: Segment, position: int, header: BatchHeader, reads: DiskReads) -> "TimedBatch":
-    packed = reads.from_cache(segment, position, lambda read: read(position, header.size))
-    try:
-        validate_batch(packed)
-    except (CorruptBatchError, InvalidRecordError) as error:
-        raise LogDamagedError(f"{segment.path} is damaged at byte {position}: {error}") from error
-    return TimedBatch(header, packed)
+    def _read(self, reads: DiskReads) -> memoryview:
+        # The log no longer knows the leader epochs before its start, which may have moved.
+        offset = max(self._offset, self._log.local_start_offset)
+        if offset >= self._segment.end_offset:
+            return _EMPTY
+        return self._segment.read(
+            offset,
+            STEP_BYTES,
+            end_offset=self._segment.end_offset,
+            min_one=True,
+            epochs=self._log.epochs,
+            reads=reads,
+            max_batches=BATCHES_PER_STEP,
+        )
 
 
 class TimedBatch:
     """The timestamps of one batch's records; a thread decompresses large batches."""
 
     def __init__(self, header: BatchHeader, packed: Buffer) -> None:
-        self._header = header
+        self.header = header
         self._packed = packed
         self._data: bytes | None = None
 
@@ -276,18 +255,18 @@ class TimedBatch:
             if not number % RECORDS_PER_STEP:
                 yield None
             if when >= timestamp_ms and offset in offsets:
-                return TimestampedOffset(offset, when, self._header.partition_leader_epoch)
+                return TimestampedOffset(offset, when, self.header.partition_leader_epoch)
         return None
 
     @property
     def is_long(self) -> bool:
         """Whether decompressing it would block the event loop noticeably."""
-        return bool(self._header.compression) and self._header.size > MAX_BYTES_PER_STEP
+        return bool(self.header.compression) and self.header.size > MAX_BYTES_PER_STEP
 
     def run_job(self) -> None:
         """Decompress the records."""
         with suppress(*UNREADABLE):
-            self._data = unpacked(self._header, self._packed)
+            self._data = unpacked(self.header, self._packed)
 
     def times(self) -> Iterator[tuple[int, int]]:
         """Return offset and timestamp of the readable records: a lookup skips those that a producer has damaged."""
@@ -295,5 +274,5 @@ class TimedBatch:
             self.run_job()
         if self._data is not None:
             with suppress(*UNREADABLE):
-                for offset, _, _, when, _ in keyed_records(self._header, self._data):
+                for offset, _, _, when, _ in keyed_records(self.header, self._data):
                     yield offset, when

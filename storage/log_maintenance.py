@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from itertools import pairwise
 
 from ottla.storage import append_times, log_checkpoint
+from ottla.storage.errors import SegmentDamagedError
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import save_snapshot, snapshot_of
@@ -25,11 +26,11 @@ class LogMaintenance:
     def __init__(self, log: LogState, saved: LogCheckpoint | None) -> None:
         self._log = log
         self._saved = saved
-        self._turn = asyncio.Lock()
+        self.turn = asyncio.Lock()
 
     async def checkpoint(self, *, closing: bool = False) -> None:
         """Sync the log and write its checkpoint."""
-        async with self._turn:
+        async with self.turn:
             await self._checkpoint(closing=closing)
 
     async def _checkpoint(self, *, closing: bool) -> None:
@@ -41,9 +42,11 @@ class LogMaintenance:
                 break
             # The log was truncated, so the collected facts are no longer true.
         try:
+            await log.files.lost_end.make_durable()
             for segment in list(log.segments[:-1]):
-                await _settle(segment)
-            if closing and log.active.size >= INDEXES_WORTH_SAVING_BYTES:
+                await _settle(log, segment)
+            # Release 0.1.0 would continue the index of a segment with gaps, but without the entries for them.
+            if closing and log.active.size >= INDEXES_WORTH_SAVING_BYTES and not log.active.name.gaps:
                 await log.active.save_indexes()
             if facts != self._saved:
                 await log_checkpoint.save(log.disk, log.folder, facts)
@@ -59,6 +62,8 @@ class LogMaintenance:
         log, saved = self._log, self._saved
         settled = all(segment.settled for segment in log.segments[:-1])
         start = 0 if saved is None else saved.local_start_offset
+        if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
+            return True
         return not settled or start != log.local_start_offset or append_times.unnoted(log.active, saved, now_ms)
 
     def has_noted(self, segment: Segment) -> bool:
@@ -71,7 +76,7 @@ class LogMaintenance:
         """Delete expired segments; returns how many. The new log start is durable before the first file is removed."""
         found = expired_segments(self._log, now_ms, high_watermark)
         if found:
-            async with self._turn:
+            async with self.turn:
                 await self._delete(found)
         return len(found)
 
@@ -108,7 +113,7 @@ class LogMaintenance:
         LogDamagedError, OSError.
         """
         log = self._log
-        async with self._turn:
+        async with self.turn:
             if not still_good():
                 return False
             # The side files are written before the data file gets its name: else a crash would reset the append times
@@ -157,6 +162,8 @@ def roll_is_due(log: LogState, now_ms: int) -> bool:
     if len(log.segments) == 1:
         # While an older segment waits for its upload, more segments would free nothing.
         due = due or 0 <= config.local_retention_ms < age_ms or 0 <= config.local_retention_bytes < active.size
+    # Only a closed segment has an index file, against which the offsets after its gaps can be checked.
+    due = due or active.name.gaps
     if config.compacts:
         # The active segment is never compacted.
         due = due or age_ms >= config.max_compaction_lag_ms
@@ -189,7 +196,13 @@ def _facts(log: LogState) -> LogCheckpoint:
         created_ms=active.created_ms,
         metadata_level=log.metadata_level,
         purged_offset=log.purged_offset,
+        damaged_segments=_damaged_sequences(log),
+        incomplete_from=log.damage.incomplete_from,
     )
+
+
+def _damaged_sequences(log: LogState) -> tuple[int, ...]:
+    return tuple(segment.name.sequence for segment in log.damage.segments(log.local_start_offset))
 
 
 async def _make_durable(log: LogState, offset: int) -> None:
@@ -209,10 +222,14 @@ async def _make_durable(log: LogState, offset: int) -> None:
             return
 
 
-async def _settle(segment: Segment) -> None:
+async def _settle(log: LogState, segment: Segment) -> None:
     """Write the indexes and the snapshot of a closed segment, and release them from memory if they are unused."""
     if not segment.settled:
-        await segment.save_indexes()
+        try:
+            await segment.save_indexes()
+        except SegmentDamagedError:
+            # The repair needs this checkpoint.
+            log.damage.suspect(segment)
         await save_snapshot(segment.disk, segment)
         segment.settled = True
     if not segment.touched:

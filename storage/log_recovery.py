@@ -1,28 +1,33 @@
 """Opens a partition log: determines its segments, its end, and the state of its producers and leader epochs.
 
 A torn tail is truncated: bytes after the last complete batch and past the recovery point, without a valid batch after
-them. No record in it was acknowledged. Any other fault is damage: the log is refused and never truncated.
+them. No record in it was acknowledged. Any other fault is damage. A log that is not *repairable*, such as the metadata
+log, is then refused and left unchanged. A repairable one opens with its intact batches: damage between them becomes a
+damaged range, and damage after the last one a lost end.
 """
 
 from collections.abc import Sequence
+from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
 
 from ottla.storage import append_times, log_checkpoint
-from ottla.storage.batch_scan import Damage, valid_batch_from
+from ottla.storage.batch_scan import valid_batch_from
 from ottla.storage.disk import Disk, shortage
-from ottla.storage.errors import LogDamagedError, LogOfflineError
-from ottla.storage.leader_epochs import LeaderEpochs
+from ottla.storage.errors import LogDamagedError, LogOfflineError, SegmentDamagedError, UnreadableFileError
+from ottla.storage.indexes import index_files
+from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
+from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
+from ottla.storage.segment_check import UNREADABLE, DamagedRange, Span
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
-from ottla.storage.verified_bytes import VerifiedBytes
 from ottla.storage.work_steps import run_steps
 
 
@@ -43,13 +48,16 @@ class _Recovery(msgspec.Struct):
     files: SegmentFiles
     config: LogConfig
     now_ms: int
-    saved: LogCheckpoint | None
-    recovery_point: int
-    verified: int = 0
-    """The number of bytes of the last opened segment that were certainly synced."""
+    repairable: bool
+    saved: LogCheckpoint | None = None
+    recovery_point: int = 0
+    sequence: int = 0
+    """That of the newest segment that the log ever had."""
+    epochs: LeaderEpochs = msgspec.field(default_factory=LeaderEpochs)
+    """Those of the checkpoint."""
     dropped: bool = False
-    """Whether segments after a lost tail were dropped. A new segment must then begin before any append. Otherwise the
-    next start might find the dropped ones and take them for a continuation.
+    """Whether a lost end, or segments after a lost tail, were dropped. A new segment must then begin before any
+    append. Otherwise the next start might find the dropped bytes and take them for a continuation.
     """
     notes: list[str] = msgspec.field(default_factory=list)
 
@@ -58,10 +66,22 @@ class _Recovery(msgspec.Struct):
         """Whether there is a checkpoint, and the log was not truncated below its recovery point afterwards."""
         return self.saved is not None and self.saved.recovery_point == self.recovery_point
 
+    def epoch_at(self, offset: int) -> int:
+        """Return the leader epoch of an offset if the checkpoint knows it, otherwise -1."""
+        incomplete_from = None if self.saved is None else self.saved.incomplete_from
+        is_known = offset < self.recovery_point and (incomplete_from is None or offset < incomplete_from)
+        return self.epochs.epoch_at(offset) if is_known else UNDEFINED_EPOCH
+
+    def report(self, damage: str) -> None:
+        """Note damage for the operator. Raises LogDamagedError unless the log is repairable."""
+        if not self.repairable:
+            raise LogDamagedError(f"{damage}; nothing was truncated, the other replicas have these records")
+        self.notes.append(damage)
+
 
 def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_ms: int) -> RecoveredLog:
     """Create a log with one empty segment. Raises DiskFullError, LogOfflineError."""
-    name = SegmentName(start_offset, 0, resets=True, gaps=config.compacts)
+    name = SegmentName(start_offset, 0, resets=True)
     files = SegmentFiles(disk, folder)
     try:
         disk.make_folder(folder)
@@ -90,28 +110,13 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
     return RecoveredLog(state)
 
 
-def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int) -> RecoveredLog:
+def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool) -> RecoveredLog:
     """Open the log in `folder`. Raises LogDamagedError, UnreadableFileError, LogOfflineError, OSError."""
-    saved, files = log_checkpoint.load(disk, folder), SegmentFiles(disk, folder)
-    names = files.names()
-    if not names:
-        raise LogDamagedError(f"{folder} has no segment: its files were removed by another program")
-    live, void = resolve(names)
-    _check_first_segment(folder, live[0], names, saved)
-    files.make_void(*void)
-    newer = [name for name in names if saved is not None and name.sequence > saved.sequence]
-    reset = max((name for name in newer if name.resets), key=lambda n: n.sequence, default=None)
-    log_start = live[0].base_offset
-    if saved is not None and reset is None:
-        log_start = max(log_start, saved.local_start_offset)
-    while len(live) > 1 and live[1].base_offset <= log_start:
-        files.make_void(live.pop(0))
-    point = log_start if saved is None else saved.recovery_point
-    point = min([point, *(name.base_offset for name in newer)])
-    run = _Recovery(files, config, now_ms, saved, max(point, live[0].base_offset))
+    run = _Recovery(SegmentFiles(disk, folder), config, now_ms, repairable)
+    live, log_start = _find_segments(run)
+    run.files.lost_end.load()
     segments = _open_segments(run, live, clean=clean)
-    append_times.set_creation_times(segments, saved, now_ms)
-    end = segments[-1].end_offset
+    saved, end = run.saved, segments[-1].end_offset
     if log_start > end:
         raise LogDamagedError(f"{folder} ends at offset {end}, before its start {log_start}: use the other replicas")
     unclean = not clean or end != run.recovery_point
@@ -119,47 +124,91 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
         segment.named = not unclean
     epochs, producers = _rebuild(run, segments)
     epochs.truncate_from_start(log_start)
+    append_times.set_creation_times(segments, saved, now_ms)
     state = LogState(
-        files,
+        run.files,
         config,
         segments,
         local_start_offset=log_start,
         synced_offset=run.recovery_point,
         first_dirty_offset=min(saved.first_dirty_offset, end) if saved else 0,
-        sequence=max(name.sequence for name in names),
+        sequence=run.sequence,
         epochs=epochs,
         producers=producers,
         clock_ms=now_ms,
         purged_offset=_purged_offset(saved, segments),
     )
+    for segment in segments:
+        state.damage.note_check(segment)
     if saved is not None:
         state.metadata_level = max(state.metadata_level, saved.metadata_level)
+        state.damage.incomplete_from = saved.incomplete_from
+    state.damage.note_skipped(producers.skipped, log_start)
     if run.dropped:
         state.roll(now_ms)
+    if end >= run.files.lost_end.offset:
+        state.forget_lost_end()
     return RecoveredLog(state, saved, run.notes)
+
+
+def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:
+    """Read the checkpoint, and return the names of the log's segments and its start."""
+    files, names = run.files, run.files.names()
+    if not names:
+        raise LogDamagedError(f"{files.folder} has no segment: its files were removed by another program")
+    live, void = resolve(names)
+    files.make_void(*void)
+    try:
+        run.saved = log_checkpoint.load(files.disk, files.folder)
+    except UnreadableFileError as error:
+        if not run.repairable:
+            raise
+        run.notes.append(f"{error}; the whole log was read instead")
+    missing = _missing_first_segment(run, live[0], names)
+    live, names = missing + live, missing + names
+    saved = run.saved
+    newer = [name for name in names if saved is not None and name.sequence > saved.sequence]
+    log_start = live[0].base_offset
+    if saved is not None and not any(name.resets for name in newer):
+        log_start, run.epochs = max(log_start, saved.local_start_offset), LeaderEpochs(saved.epochs)
+    while len(live) > 1 and live[1].base_offset <= log_start:
+        files.make_void(live.pop(0))
+    point = log_start if saved is None else saved.recovery_point
+    run.recovery_point = max(min([point, *(name.base_offset for name in newer)]), live[0].base_offset)
+    run.sequence = max(name.sequence for name in names)
+    return live, log_start
 
 
 def _purged_offset(saved: LogCheckpoint | None, segments: Sequence[Segment]) -> int:
     """Return the stored purged offset. Without one, everything that compaction has rewritten counts as purged."""
     if saved is not None and saved.purged_offset is not None:
         return saved.purged_offset
-    return max((segment.end_offset for segment in segments if segment.name.revision), default=0)
+    compacted = (segment for segment in segments if segment.name.gaps and (segment.name.revision or saved is None))
+    return max((segment.end_offset for segment in compacted), default=0)
 
 
-def _check_first_segment(
-    folder: str, first: SegmentName, names: Sequence[SegmentName], saved: LogCheckpoint | None
-) -> None:
-    """Refuse a log whose oldest segments are missing. As a leader, it would make its followers delete theirs, too.
+def _missing_first_segment(run: _Recovery, first: SegmentName, names: Sequence[SegmentName]) -> list[SegmentName]:
+    """Return the name of a new, empty file that stands for the log's oldest segments, if they are missing.
 
-    A log begins with a reset, and retention writes the new start to the checkpoint before it removes a file.
+    Without it, the log would make its followers delete theirs, too. A log begins with a reset, and retention writes the
+    new start to the checkpoint before it removes a file. Without a checkpoint, only another replica can tell whether
+    these offsets were deleted.
     """
-    starts = [0 if saved is None else saved.local_start_offset, *(name.base_offset for name in names if name.resets)]
-    if first.base_offset > max(starts):
-        missing = f"a segment or {log_checkpoint.FILE_NAME}" if saved is None else "a segment"
-        raise LogDamagedError(
-            f"{folder} should begin at offset {max(starts)}, but its first segment begins at {first.base_offset}: "
-            f"{missing} was removed by another program; the other replicas have these records"
-        )
+    saved, files = run.saved, run.files
+    start = max(
+        [0 if saved is None else saved.local_start_offset, *(name.base_offset for name in names if name.resets)]
+    )
+    if first.base_offset <= start:
+        return []
+    missing = f"a segment or {log_checkpoint.FILE_NAME}" if saved is None else "a segment"
+    run.report(
+        f"{files.folder} should begin at offset {start}, but its first segment begins at {first.base_offset}: "
+        f"{missing} was removed by another program"
+    )
+    start = max(start, first.base_offset - RELATIVE_OFFSET_MAX)
+    name = SegmentName(start, first.sequence - 1, max(name.revision for name in names) + 1, resets=True)
+    files.create_segment(name, 0, run.now_ms).file.close()
+    return [name]
 
 
 def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> list[Segment]:
@@ -168,98 +217,116 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
         following = live[index + 1] if index + 1 < len(live) else None
         segment = run.files.open(name, run.config.index_interval_bytes)
         segments.append(segment)
-        damage = _load(run, segment, following, clean=clean)
-        if following is not None and segment.end_offset >= following.base_offset:
-            if segment.end_offset > following.base_offset:
-                segment.cut(following.base_offset)
-            if segment.end_offset == following.base_offset:
-                if segment.settled:
-                    segment.release_indexes()
-                continue
-        if following is not None and not following.provisional:
-            what = f"{segment.path} ends" if damage is None else f"{segment.path} is damaged"
-            raise LogDamagedError(
-                f"{what} at offset {segment.end_offset}, but the next segment begins at {following.base_offset}: "
-                "records in between are lost here; other replicas have them"
-            )
-        if damage is not None:
-            _handle_damage(run, segment, damage)
-        elif segment.end_offset < run.recovery_point:
-            raise LogDamagedError(
-                f"{segment.path} ends at offset {segment.end_offset}, but everything before "
-                f"{run.recovery_point} had been synced"
-            )
-        if following is None:
-            break
-        # The lost tail was never synced, so nothing after it was acknowledged.
-        run.files.make_void(*live[index + 1 :])
-        run.dropped = True
-        run.notes.append(f"{segment.path}: {len(live) - index - 1} unsynced segments after it dropped")
+        tail = _load(run, segment, following, clean=clean)
+        if following is not None and segment.end_offset == following.base_offset:
+            if segment.settled:
+                segment.release_indexes()
+            continue
+        _handle_end(run, segment, tail)
+        if following is not None:
+            # The lost tail was never synced, so nothing after it was acknowledged.
+            run.files.make_void(*live[index + 1 :])
+            run.dropped = True
+            run.notes.append(f"{segment.path}: {len(live) - index - 1} unsynced segments after it dropped")
         break
+    for segment, later in reversed(list(pairwise(segments))):
+        if segment.damage:
+            segment.last_append_ms = min(segment.last_append_ms, later.last_append_ms)
     return segments
 
 
-def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, clean: bool) -> Damage | None:
-    """Load a segment's state; returns the damage that stopped it, if any."""
-    saved, size = run.saved, segment.file.size
-    last = following is None
-    at_point = (
-        saved is not None and run.checkpoint_holds and saved.segment == (segment.name.sequence, segment.name.revision)
-    )
-    verified = saved.position if at_point and saved is not None else 0
-    below = following is not None and following.base_offset <= run.recovery_point
-    enough = run.recovery_point if following is None else following.base_offset
-    trusted = below or (clean and last and at_point and verified == size)
-    if trusted and segment.load_saved() and segment.end_offset >= enough:
-        segment.settled = not last
+def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, clean: bool) -> DamagedRange | None:
+    """Load a segment's state. Returns the damage after its last intact batch, if its end offset is not known."""
+    saved, size, name = run.saved, segment.file.size, segment.name
+    end = run.recovery_point if following is None else following.base_offset
+    indexes = index_files.load(run.files.disk, segment.stem, segment.base_offset)
+    is_trusted = end <= run.recovery_point
+    if following is None:
+        is_trusted = clean and not name.gaps and _checkpoint_in(run, segment) == (size, end)
+    is_trusted = is_trusted and saved is not None and name.sequence not in saved.damaged_segments
+    if is_trusted and indexes is not None and indexes.end_offset == end and indexes.size <= size:
+        segment.use_saved(indexes)
+        segment.settled = following is not None
         return None
-    if below:
-        verified = size
-    if verified > size:
-        raise LogDamagedError(f"{segment.path} has {size} bytes, {verified} had been synced")
-    due = run.recovery_point if at_point else None
-    verify_from = size if trusted else verified
-    damage = segment.rescan(verify_from, due)
-    segment.verified = VerifiedBytes(verify_from)
-    segment.last_append_ms = append_times.of_rescanned(segment, saved, run.now_ms)
-    run.verified = verified
-    return damage
+    is_closed = following is not None and not following.provisional
+    tail = _rescan(run, segment, end if is_closed else None)
+    if following is not None and segment.end_offset > end:
+        # The log was truncated here.
+        tail = _rescan(run, segment, end)
+    _report_damage(run, segment)
+    if indexes is not None and following is not None and indexes.end_offset >= end:
+        segment.last_append_ms = indexes.last_append_ms
+    else:
+        segment.last_append_ms = run.now_ms if segment.damage else append_times.of_rescanned(segment, saved, run.now_ms)
+    return tail
 
 
-def _handle_damage(run: _Recovery, segment: Segment, damage: Damage) -> None:
-    """Truncate a torn tail; raise an error for any other damage."""
-    where = f"{segment.path} is damaged at byte {damage.position} (offset {segment.end_offset}): {damage.reason}"
-    if segment.end_offset < run.recovery_point:
-        raise LogDamagedError(
-            f"{where}; it is before offset {run.recovery_point}, up to which everything had been synced; nothing was "
-            "truncated, the other replicas have these records"
+def _checkpoint_in(run: _Recovery, segment: Segment) -> tuple[int, int]:
+    """Return the position and the offset of the recovery point if it is in this segment, otherwise -1, -1."""
+    saved, name = run.saved, segment.name
+    if saved is not None and run.checkpoint_holds and saved.segment == (name.sequence, name.revision):
+        return saved.position, saved.recovery_point
+    return -1, -1
+
+
+def _rescan(run: _Recovery, segment: Segment, end_offset: int | None) -> DamagedRange | None:
+    file, checkpoint = segment.file, _checkpoint_in(run, segment)
+    span = Span(segment.base_offset, end_offset, 0, file.size, segment.name.gaps, None, run.epoch_at, checkpoint)
+    segment.settled = False
+    return run_steps(segment.rescan(file.read, span))
+
+
+def _report_damage(run: _Recovery, segment: Segment) -> None:
+    for first, end, position, _, reason in segment.damage:
+        run.report(
+            f"{segment.path} is damaged at byte {position}: {reason}; offsets {first} to {end - 1} are lost here"
         )
-    if damage.position < run.verified:
-        raise LogDamagedError(
-            f"{where}; the first {run.verified} bytes had been synced; nothing was truncated, the other replicas have "
-            "these records"
-        )
-    size = segment.file.size
-    valid = valid_batch_from(
-        segment.file, damage.position, size, first_offset=segment.base_offset, next_offset=segment.end_offset
-    )
-    if valid is not None:
-        raise LogDamagedError(
-            f"{where}; there is a valid batch at byte {valid}, so it is not a torn tail; nothing was truncated"
-        )
-    run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
-    segment.file.truncate(segment.size)
+
+
+def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> None:
+    """Truncate a torn tail, or note that the log's end is lost. tail: the damage after the last intact batch."""
+    end, size, saved = segment.end_offset, segment.file.size, run.saved
+    where = f"{segment.path} ends at offset {end}"
+    if tail is not None:
+        where = f"{segment.path} is damaged at byte {tail.position} (offset {end}): {tail.reason}"
+        if tail.reason == UNREADABLE:
+            # The bytes may be intact, and cannot be set aside.
+            raise LogDamagedError(where)
+    if end < run.recovery_point:
+        run.report(f"{where}; everything before offset {run.recovery_point} had been synced")
+    elif saved is not None and saved.sequence > run.sequence:
+        run.report(f"{where}; a later segment had been synced, and was removed by another program")
+    elif tail is None:
+        return
+    elif valid_batch_from(segment.file, tail.position, size, first_offset=segment.base_offset, next_offset=end) is None:
+        run.notes.append(f"{where}; {size - segment.size} bytes of a torn write were truncated")
+        segment.file.truncate(segment.size)
+        return
+    else:
+        run.report(f"{where}; a valid batch follows, so it is not a torn tail")
+    run.sequence = max(run.sequence, 0 if saved is None else saved.sequence)
+    run.files.lost_end.record(max(run.recovery_point, end + 1), run.sequence, segment.file, segment.size)
+    run.recovery_point, run.dropped = min(run.recovery_point, end), True
 
 
 def _rebuild(run: _Recovery, segments: list[Segment]) -> tuple[LeaderEpochs, ProducerStates]:
     """Return (epochs, producers): those of the checkpoint, updated with the batches since then."""
-    saved, point = run.saved, run.recovery_point
-    epochs = LeaderEpochs(saved.epochs if saved is not None else ())
-    epochs.truncate_from_end(point)
-    if saved is not None and run.checkpoint_holds:
-        producers = ProducerStates.decode(saved.producers)
-    else:
-        producers = run_steps(producers_at(segments, point, run.now_ms))
-    end = segments[-1].end_offset
-    run_steps(replay(segments, point, end, producers, epochs, run.now_ms))
-    return epochs, producers
+    saved, point, unchecked = run.saved, run.recovery_point, {segment.base_offset: segment for segment in segments}
+    while True:
+        epochs = run.epochs.merged(())
+        epochs.truncate_from_end(point)
+        try:
+            if saved is not None and run.checkpoint_holds:
+                producers = ProducerStates.decode(saved.producers)
+            else:
+                producers = run_steps(producers_at(segments, point, run.now_ms))
+            run_steps(replay(segments, point, segments[-1].end_offset, producers, epochs, run.now_ms))
+        except SegmentDamagedError as error:
+            # The replay may begin in a segment that was not read so far.
+            if error.base_offset not in unchecked:
+                raise
+            segment = unchecked.pop(error.base_offset)
+            _rescan(run, segment, segment.end_offset)
+            _report_damage(run, segment)
+        else:
+            return epochs, producers

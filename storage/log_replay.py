@@ -4,13 +4,14 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ottla.records.transactions import marker_at
 from ottla.storage import checkpoint
-from ottla.storage.batch_scan import DamageError, read_marker, scan_batches
 from ottla.storage.disk import Disk
-from ottla.storage.errors import LogDamagedError, UnreadableFileError
+from ottla.storage.errors import UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
+from ottla.storage.segment_check import DamagedRange
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
 
 
@@ -22,28 +23,32 @@ def replay(
     epochs: LeaderEpochs | None,
     now_ms: int,
 ) -> Steps[None]:
-    """Apply the batches that begin in [start, stop). Raises LogDamagedError, OSError."""
+    """Apply the batches that begin in [start, stop). Known damage is skipped, and added to `producers.skipped`.
+
+    Raises LogDamagedError, OSError.
+    """
     for segment in segments:
         if segment.end_offset <= start or segment.base_offset >= stop:
             continue
-        if segment.name.revision and start <= segment.base_offset:
+        if segment.name.revision and segment.name.gaps and start <= segment.base_offset:
             # Compaction stops at the last stable offset, so these have ended. It may have removed their markers.
             producers.transactions.first_offsets.clear()
-        _, begin = segment.locate(start)
-        try:
-            batches = scan_batches(segment.file.read, begin, segment.size, verify=False)
-            for count, (position, header) in enumerate(batches, 1):
-                if not count % BATCHES_PER_STEP:
-                    yield
-                if header.base_offset >= stop:
-                    break
-                producers.update(header, header.base_offset, now_ms, read_marker(segment.file, position, header))
+        for count, result in enumerate(segment.batches(max(start, segment.base_offset)), 1):
+            if not count % BATCHES_PER_STEP:
+                yield
+            if isinstance(result, DamagedRange):
+                producers.skipped.append(result.offsets)
+                next_offset = result.end_offset
+            elif result.header.base_offset < stop:
+                _, header, data = result
+                producers.update(header, header.base_offset, now_ms, marker_at(data, 0, header))
                 if epochs is not None:
                     epochs.assign(header.partition_leader_epoch, header.base_offset)
-        except DamageError as error:
-            raise LogDamagedError(
-                f"{segment.path} is damaged at byte {error.damage.position}: {error.damage.reason}"
-            ) from error
+                next_offset = header.next_offset
+            else:
+                break
+            if next_offset >= stop:
+                break
 
 
 def producers_at(segments: Sequence[Segment], offset: int, now_ms: int) -> Steps[ProducerStates]:
@@ -67,7 +72,7 @@ def snapshot_of(segment: Segment) -> ProducerStates | None:
     if segment.snapshot is not None:
         return ProducerStates.decode(segment.snapshot)
     try:
-        found = checkpoint.read(segment.disk, segment.side_path("snapshot"))
+        found = checkpoint.read(segment.disk, f"{segment.stem}.snapshot")
         return ProducerStates.decode(found[1]) if found is not None else None
     except (UnreadableFileError, msgspec.DecodeError):
         # An older snapshot and more of the log give the same state.
@@ -78,5 +83,5 @@ async def save_snapshot(disk: Disk, segment: Segment) -> None:
     """Write the segment's pending snapshot of producers, if any. Raises OSError."""
     snapshot = segment.snapshot
     if snapshot is not None:
-        await checkpoint.write(disk, segment.side_path("snapshot"), snapshot, version=snapshot[1])
+        await checkpoint.write(disk, f"{segment.stem}.snapshot", snapshot, version=snapshot[1])
         segment.snapshot = None

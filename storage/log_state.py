@@ -5,18 +5,21 @@ The operations on a log are in higher modules: `log_append`, `log_lookup`, `log_
 """
 
 from bisect import bisect_right
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from typing import Protocol
 
+from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import shortage
-from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError
+from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, SegmentDamagedError
+from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
 from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.log_config import LogConfig
+from ottla.storage.log_damage import LogDamage
 from ottla.storage.log_flush import FlushState, FlushTicket
 from ottla.storage.producers.producer_state import ProducerStates
-from ottla.storage.segment import RELATIVE_OFFSET_MAX, Placed, Segment
+from ottla.storage.segment import Placed, Segment
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName
 
@@ -41,13 +44,13 @@ class LogState:
         "clock_ms",
         "config",
         "cuts",
+        "damage",
         "disk",
         "epochs",
         "files",
         "first_dirty_offset",
         "flush_state",
         "folder",
-        "gaps",
         "local_start_offset",
         "log_end_offset",
         "metadata_level",
@@ -85,8 +88,7 @@ class LogState:
         self.cuts = 0
         """The number of truncations. Only a truncation lowers an offset."""
         self.metadata_level = config.metadata_level
-        self.gaps = config.compacts or segments[-1].name.gaps
-        """Whether new segments may have missing offsets. Once set, it stays."""
+        self.damage = LogDamage()
         self.local_start_offset = local_start_offset
         """At most the log end. It may be inside a batch, and beyond the synced offset."""
         self.log_end_offset = segments[-1].end_offset
@@ -123,6 +125,11 @@ class LogState:
         """The segment that accepts appends."""
         return self.segments[-1]
 
+    @property
+    def needs_repair(self) -> bool:
+        """Whether a segment is suspect or damaged, if only before the log's start, or the producers are incomplete."""
+        return self.damage.incomplete_from is not None or bool(self.damage.segments(self.local_start_offset))
+
     def segment_index(self, offset: int) -> int:
         """Return the index of the segment that contains `offset`, or 0 for an offset before all segments."""
         if self.segments[-1].base_offset <= offset:
@@ -140,7 +147,6 @@ class LogState:
         """Continue with other settings."""
         self.config = config
         self.metadata_level = max(self.metadata_level, config.metadata_level)
-        self.gaps = self.gaps or config.compacts
 
     def set_clock(self, now_ms: int) -> None:
         """Set the wall-clock time of the following operations."""
@@ -161,11 +167,23 @@ class LogState:
             )
         return self.offline
 
-    def failed(self, doing: str, error: OSError) -> LogOfflineError:
-        """Return the error to raise for a failed operation that changed nothing. A shortage such as a full disk fails
-        only this operation; any other error fences the log.
+    def failed(self, doing: str, error: OSError | SegmentDamagedError) -> OttlaError:
+        """Return the error to raise for a failed operation that changed nothing. Damage and a shortage such as a full
+        disk fail only this operation; any other error fences the log.
         """
-        return shortage(f"{doing} {self.folder}", error) or self.fence(doing, error)
+        if isinstance(error, OSError):
+            return shortage(f"{doing} {self.folder}", error) or self.fence(doing, error)
+        if error.base_offset is not None:
+            self.damage.suspect(self.segments[self.segment_index(error.base_offset)])
+        if self.damage.is_repairable:
+            return SegmentDamagedError(f"{error}; it is being repaired, try again")
+        return LogDamagedError(f"{error}; no replica has these records, see `ottla cluster check`")
+
+    def require_complete(self) -> None:
+        """Raise LogDamagedError unless the producer states and the leader epochs include all batches."""
+        if (offset := self.damage.incomplete_from) is not None:
+            reason = f"{self.folder} is damaged at offset {offset}, so its producers and leader epochs are not known"
+            raise self.failed("read", SegmentDamagedError(reason))
 
     def close_log_files(self) -> None:
         """Close the files; the log accepts no further operations."""
@@ -176,12 +194,17 @@ class LogState:
 
     # Appending.
 
-    def append(self, data: Buffer, placed: list[Placed], now_ms: int, begun_ms: int) -> None:
+    def append(self, data: Buffer, placed: list[Placed], now_ms: int, begun_ms: int, *, gaps: bool = False) -> None:
         """Append batches that have their offsets. begun_ms: when their leader created the segment that contains them.
 
-        Raises DiskFullError, LogOfflineError.
+        gaps: offsets are missing before or between them. Raises DiskFullError, LogOfflineError.
         """
-        active = self._room_for(len(data), placed[-1][2], now_ms)
+        active = self.segments[-1]
+        if active.file.size < active.size:
+            self.damage.suspect(active)
+            active = self.roll(now_ms, gaps=gaps)
+        elif (gaps and not active.name.gaps) or self._is_full(len(data), placed[-1][2], now_ms):
+            active = self.roll(now_ms, gaps=gaps)
         if not active.size:
             active.created_ms = begun_ms
         try:
@@ -192,30 +215,27 @@ class LogState:
         self.log_end_offset = placed[-1][2] + 1
         self._show()
 
-    def _room_for(self, size: int, last_offset: int, now_ms: int) -> Segment:
+    def _is_full(self, size: int, last_offset: int, now_ms: int) -> bool:
         active, config = self.segments[-1], self.config
-        if active.size and (
+        return active.size > 0 and (
             active.size + size > config.segment_bytes
             or now_ms - active.created_ms >= config.segment_ms
             or last_offset - active.base_offset > RELATIVE_OFFSET_MAX
             or active.index_bytes >= config.segment_index_bytes
             or (active.has_transactions and active.transactions().is_full)
-        ):
-            return self.roll(now_ms)
-        return active
+        )
 
     def roll(self, now_ms: int, *, gaps: bool = False) -> Segment:
-        """Begin a new segment at the log end. gaps: offsets may be missing from here on.
+        """Begin a new segment at the log end. gaps: offsets may be missing in it.
 
         Raises DiskFullError, LogOfflineError.
         """
         self.check_online()
-        self.gaps = self.gaps or gaps
-        return self._begin_segment(self.log_end_offset, now_ms, resets=False)
+        return self._begin_segment(self.log_end_offset, now_ms, resets=False, gaps=gaps)
 
-    def _begin_segment(self, base_offset: int, now_ms: int, *, resets: bool) -> Segment:
+    def _begin_segment(self, base_offset: int, now_ms: int, *, resets: bool, gaps: bool = False) -> Segment:
         provisional = not resets and self.flush_state.synced_offset < base_offset
-        name = SegmentName(base_offset, self.sequence + 1, 0, resets, self.gaps, provisional)
+        name = SegmentName(base_offset, self.sequence + 1, 0, resets, gaps, provisional)
         try:
             segment = self.files.create_segment(name, self.config.index_interval_bytes, now_ms)
         except OSError as error:
@@ -235,8 +255,12 @@ class LogState:
         Raises LogDamagedError, DiskFullError, LogOfflineError, OSError.
         """
         segment = self.segments[index]
+        # These may have to be read. Nothing may fail once the new segment exists.
+        segment.transactions()
         self._begin_segment(end, self.clock_ms, resets=False)
         segment.cut(end, newest, producers.transactions.first_offsets)
+        if not self.damage.is_suspect(segment):
+            self.damage.note_check(segment)
         self._drop(index if end == segment.base_offset else index + 1)
         self._ends_at(end, producers)
 
@@ -251,12 +275,14 @@ class LogState:
         self.local_start_offset = self.first_dirty_offset = offset
         self.flush_state.reset(offset)
         self.epochs.clear()
+        self.damage.incomplete_from = None
         self._ends_at(offset, producers or ProducerStates())
 
     def _drop(self, first: int) -> None:
         """Make all segments from `first` on void, except the newest."""
         for segment in self.segments[first:-1]:
             self.files.make_void(segment.name)
+            self.damage.forget(segment)
             segment.file.close()
         del self.segments[first:-1]
 
@@ -268,7 +294,16 @@ class LogState:
         self.first_dirty_offset = min(self.first_dirty_offset, offset)
         self.producers = producers
         self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
+        self.damage.note_skipped(producers.skipped, self.local_start_offset)
         self._show()
+        self.forget_lost_end()
+
+    def forget_lost_end(self) -> None:
+        """Note that the records that a start has missed at the log's end no longer matter. Raises LogOfflineError."""
+        try:
+            self.files.lost_end.forget()
+        except OSError as error:
+            raise self.failed("rename a file of", error) from error
 
     def advance_local_start(self, offset: int) -> bool:
         """Hide the records below `offset` from readers; durable with the next checkpoint. Returns whether the start
@@ -291,6 +326,8 @@ class LogState:
     def drop_oldest(self, count: int) -> None:
         """Remove the oldest `count` segments, which must be before the log's start; the caller removes their files."""
         assert self.segments[count - 1].end_offset <= self.local_start_offset, f"{self.folder} would lose records"
+        for segment in self.segments[:count]:
+            self.damage.forget(segment)
         del self.segments[:count]
 
     # Compaction.
@@ -300,8 +337,9 @@ class LogState:
         self.purges += is_purge
         begin = self.segments.index(old[0])
         self.segments[begin : begin + len(old)] = [fresh]
-        self.gaps = True
+        self.damage.note_check(fresh)
         for segment in old:
+            self.damage.forget(segment)
             segment.file.close()
             self.files.make_void(segment.name)
 
@@ -312,6 +350,35 @@ class LogState:
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
+
+    # Repair.
+
+    def reject_epochs_after(self, epoch: int) -> None:
+        """Forget impossible leader epochs. A start takes them from the last batch, whose CRC does not cover them."""
+        if self.epochs.latest_epoch <= epoch:
+            return
+        offset = self.epochs.end_offset_for(epoch, self.log_end_offset).end_offset
+        self.epochs.truncate_from_end(offset)
+        # A check compares only known epochs.
+        self.epochs.assign(0, offset)
+        for segment in self.segments[self.segment_index(offset) :]:
+            if segment.end_offset > offset:
+                self.damage.suspect(segment)
+                self.damage.note_skipped([range(offset, self.log_end_offset)], self.local_start_offset)
+
+    def prepare_for_copies(self, offset: int, epochs: LeaderEpochs) -> None:
+        """Prepare for another replica's batches from `offset` on, which may not be compacted. epochs: with theirs."""
+        self.first_dirty_offset = max(self.local_start_offset, min(self.first_dirty_offset, offset))
+        self.epochs = epochs
+        epochs.truncate_from_start(self.local_start_offset)
+
+    def complete_producers(self, producers: ProducerStates, snapshots: Mapping[Segment, bytes]) -> None:
+        """Continue with producer states that were rebuilt after a repair. snapshots: as of each segment's start."""
+        self.producers = producers
+        for segment, snapshot in snapshots.items():
+            segment.snapshot, segment.settled = snapshot, False
+        self.damage.incomplete_from = None
+        self.damage.note_skipped(producers.skipped, self.local_start_offset)
 
     # Durability.
 
@@ -328,6 +395,8 @@ class LogState:
         assert ticket.end_offset <= self.log_end_offset, f"{self.folder} would be synced beyond its end"
         try:
             self.flush_state.complete(ticket)
+            if 0 < self.files.lost_end.offset <= self.flush_state.synced_offset:
+                self.files.lost_end.forget()
         except OSError as error:
             raise self.fence("publish a segment of", error) from error
 

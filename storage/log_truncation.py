@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from ottla.storage.errors import READ_ERRORS
 from ottla.storage.log_replay import producers_at
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
@@ -41,7 +42,7 @@ def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> Non
             # The producer states must be known before the segment is truncated.
             known = run_steps(_cut_facts(log, offset))
         log.cut(keep, end, known.newest, known.producers)
-    except OSError as error:
+    except READ_ERRORS as error:
         raise log.failed("read", error) from error
 
 
@@ -51,7 +52,7 @@ async def plan_truncation(log: LogState, offset: int) -> TruncationPlan | None:
         return None
     try:
         return await run_steps_in_turn(_cut_facts(log, offset), log.unchanged())
-    except OSError as error:
+    except READ_ERRORS as error:
         raise log.failed("read", error) from error
 
 

@@ -23,6 +23,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.log_flush import FlushTicket
 from ottla.storage.log_lookup import TimestampedOffset
 from ottla.storage.log_recovery import RecoveredLog, begin, recover
+from ottla.storage.log_repair import LogRepair
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerEntry, ProducerStates
 from ottla.storage.segment import Segment
@@ -41,6 +42,7 @@ class PartitionLog:
         self._flush_state = found.state.flush_state
         self._maintenance = log_maintenance.LogMaintenance(found.state, found.saved)
         self._compactor = Compactor(found.state, self._maintenance)
+        self.repair = LogRepair(found.state, self._maintenance, self._compactor)
         self.disk = found.state.disk
         self.folder = found.state.folder
         self.config = found.state.config
@@ -50,14 +52,17 @@ class PartitionLog:
         found.state.show_in(self)
 
     @classmethod
-    def open(cls, disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int) -> "PartitionLog":
-        """Open the log in `folder`. clean: the last process closed it. now_ms: wall clock.
+    def open(
+        cls, disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool = False
+    ) -> "PartitionLog":
+        """Open the log in `folder`. clean: the last process closed it. now_ms: wall clock. repairable: other replicas
+        can repair it, so it opens although it is damaged.
 
         After an unclean start, the bytes past the last checkpoint count as not durable until the next flush. Raises
         LogDamagedError, UnreadableFileError, and LogOfflineError for an I/O error.
         """
         try:
-            return cls(recover(disk, folder, config, clean=clean, now_ms=now_ms))
+            return cls(recover(disk, folder, config, clean=clean, now_ms=now_ms, repairable=repairable))
         except OSError as error:
             short = shortage(f"open {folder}", error)
             raise short or LogOfflineError(f"{folder} cannot be opened: {error}") from error
@@ -100,6 +105,27 @@ class PartitionLog:
         """
         return self._state.offline
 
+    @property
+    def is_damaged(self) -> bool:
+        """Whether the log knows of damage inside it that is not repaired yet."""
+        return self._state.damage.incomplete_from is not None or bool(self.repair.damaged_offsets())
+
+    def require_complete(self) -> None:
+        """Raise LogDamagedError if damage hides producers or leader epochs."""
+        self._state.require_complete()
+
+    @property
+    def lost_end(self) -> bool:
+        """Whether the log once had synced records beyond its end.
+
+        This survives restarts, until the log has reached that offset again, is truncated, or `forget_lost_end`.
+        """
+        return self._state.files.lost_end.offset > 0
+
+    def forget_lost_end(self) -> None:
+        """Note that the lost end no longer matters. Raises DiskFullError, LogOfflineError."""
+        self._state.forget_lost_end()
+
     def reconfigure(self, config: LogConfig) -> None:
         """Continue with other settings."""
         self.config = config
@@ -129,6 +155,14 @@ class PartitionLog:
     def epoch_at(self, offset: int) -> int:
         """Return the leader epoch in which `offset` was written, or -1 if unknown."""
         return self._state.epochs.epoch_at(offset)
+
+    def leader_epochs(self) -> list[tuple[int, int]]:
+        """Return each leader epoch with its first offset, oldest first."""
+        return self._state.epochs.entries()
+
+    def reject_epochs_after(self, epoch: int) -> None:
+        """Treat batches of later leader epochs than the partition's present one as damaged."""
+        self._state.reject_epochs_after(epoch)
 
     def end_offset_for_epoch(self, epoch: int) -> EpochEnd:
         """Return the largest known epoch that is not above `epoch` and where it ended; -1, -1 if unknown (KIP-279)."""
@@ -165,7 +199,11 @@ class PartitionLog:
 
     def last_stable_offset(self, high_watermark: int) -> int:
         """Return the offset below which every transaction is decided: from the log start up to the high watermark."""
-        return max(self._state.producers.transactions.last_stable_offset(high_watermark), self.local_start_offset)
+        state = self._state
+        offset = state.producers.transactions.last_stable_offset(high_watermark)
+        if state.damage.incomplete_from is not None:
+            offset = min(offset, state.damage.incomplete_from)
+        return max(offset, self.local_start_offset)
 
     def aborted_transactions(self, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
         """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
@@ -210,7 +248,7 @@ class PartitionLog:
     ) -> memoryview:
         """Read whole batches from the one that contains `offset`, none that ends past `end_offset`; may be empty.
 
-        It returns a bounded part of one segment, so more may follow. The CRCs were checked. The first batch may begin
+        It returns a bounded part of one segment, so more may follow. All are intact. The first batch may begin
         before `offset`. With `min_one_batch` it is returned even if it exceeds `max_bytes`.
         reads: from `read_without_blocking`, which the event loop must use.
         Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.

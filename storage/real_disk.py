@@ -4,7 +4,9 @@ import asyncio
 import ctypes
 import errno
 import fcntl
+import mmap
 import os
+import sys
 import threading
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -110,6 +112,25 @@ class RealFile:
         if not self._no_wait and position >= self._size - RECENT_BYTES:
             return self.read(position, length)
         raise BlockingIOError(errno.EAGAIN, "not in the page cache", self._path)
+
+    def read_uncached(self, position: int, length: int) -> memoryview:
+        """Read from the device, or as `read` does if the file system cannot. Raises OSError."""
+        fd, skipped = self._usable(), position % mmap.PAGESIZE
+        if sys.platform == "darwin":
+            fcntl.fcntl(fd, fcntl.F_NOCACHE, 1)
+            return self.read(position, length)
+        flags = fcntl.fcntl(fd, fcntl.F_GETFL)
+        try:
+            fcntl.fcntl(fd, fcntl.F_SETFL, flags | os.O_DIRECT)
+            # The position, the length and the memory must be aligned.
+            pages = mmap.mmap(-1, (skipped + length) // -mmap.PAGESIZE * -mmap.PAGESIZE or mmap.PAGESIZE)
+            count = os.preadv(fd, (pages,), position - skipped)
+        except OSError as error:
+            if error.errno != errno.EINVAL:
+                raise
+            fcntl.fcntl(fd, fcntl.F_SETFL, flags & ~os.O_DIRECT)
+            return self.read(position, length)
+        return memoryview(pages)[skipped : min(count, skipped + length)]
 
     def _read_rest(self, data: bytes, position: int, length: int) -> memoryview:
         parts = [data]

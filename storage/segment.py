@@ -1,10 +1,9 @@
 """A data file of a partition log, with its sparse indexes."""
 
-from collections.abc import Mapping
+import errno
+from collections.abc import Callable, Hashable, Iterator, Mapping
 from functools import partial
-from sys import maxsize
-
-import msgspec
+from typing import TypeVar
 
 from ottla.records.batch import (
     FLAGS_AT,
@@ -16,31 +15,38 @@ from ottla.records.batch import (
     whole_batches,
 )
 from ottla.records.buffer import Buffer
+from ottla.records.errors import CorruptBatchError
 from ottla.records.transactions import Marker, marker_at
-from ottla.storage import checkpoint
-from ottla.storage.batch_scan import Damage, DamageError, read_marker, scan_batches, seek
+from ottla.storage.batch_scan import seek
 from ottla.storage.disk import Disk, DiskFile, ReadAt
 from ottla.storage.disk_reads import BLOCKING, DiskReads
-from ottla.storage.errors import LogDamagedError, UnreadableFileError
+from ottla.storage.errors import SegmentDamagedError
+from ottla.storage.indexes import index_files
+from ottla.storage.indexes.index_files import SavedIndexes
 from ottla.storage.indexes.offset_index import ENTRY_BYTES as OFFSET_ENTRY_BYTES
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.indexes.time_index import TimeIndex
 from ottla.storage.indexes.transaction_index import TransactionIndex
+from ottla.storage.leader_epochs import LeaderEpochs
+from ottla.storage.segment_check import (
+    CheckResults,
+    DamagedRange,
+    EpochAt,
+    IntactBatch,
+    SegmentCheck,
+    Span,
+    unknown_epoch,
+)
 from ottla.storage.segment_name import SegmentName
-from ottla.storage.verified_bytes import VerifiedBytes
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps, run_steps
 
-INDEX_VERSION = 1
-WITH_TRANSACTIONS = 2
-"""The version of the offset index of a segment that also needs a transaction index."""
-RELATIVE_OFFSET_MAX = 2**31 - 1
+T = TypeVar("T")
 READ_BYTES_MAX, READ_BATCHES_MAX = 2 << 20, 2000
 """The limits of one read, except for a single larger batch. They bound its time on the event loop. Larger buffers would
 also need fresh pages from the kernel, which cost more than the copy.
 """
 _CURSORS_MAX = 16
 _EMPTY = memoryview(b"")
-_transactions_decoder = msgspec.msgpack.Decoder(tuple[int, TransactionIndex])
 
 Placed = tuple[int, int, int, int]
 """A batch in an appended buffer: (position in it, base offset, last offset, max timestamp)."""
@@ -51,8 +57,8 @@ class Segment:
 
     `size` and `end_offset` are the segment's end according to the log; the file may be longer after a truncation that
     is not durable yet. `last_append_ms` is the wall-clock time of the last append. `named`: the final file name is
-    durable. `snapshot`: the producers as of the base offset, until it is written. `verified`: the bytes whose
-    checksums need not be verified again; None if this process has written all of them.
+    durable. `snapshot`: the producers as of the base offset, until it is written. `damage`: what the last
+    check has found. The indexes of a damaged segment lack these batches, and stay in memory.
     """
 
     __slots__ = (
@@ -65,6 +71,7 @@ class Segment:
         "_transactions",
         "base_offset",
         "created_ms",
+        "damage",
         "disk",
         "end_offset",
         "file",
@@ -78,7 +85,6 @@ class Segment:
         "size",
         "snapshot",
         "touched",
-        "verified",
     )
 
     def __init__(self, disk: Disk, folder: str, name: SegmentName, file: DiskFile, interval: int) -> None:
@@ -97,7 +103,7 @@ class Segment:
         self.named = False
         self.settled = False
         self.snapshot: bytes | None = None
-        self.verified: VerifiedBytes | None = None
+        self.damage: list[DamagedRange] = []
         self._interval = interval
         self._since_index = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
@@ -111,9 +117,10 @@ class Segment:
         """The path of the data file, relative to the disk's root."""
         return f"{self._folder}/{self.name.file_name}"
 
-    def side_path(self, suffix: str) -> str:
-        """Return the path of a side file: `index`, `timeindex`, `txnindex`, `snapshot`."""
-        return f"{self._folder}/{self.name.stem}.{suffix}"
+    @property
+    def stem(self) -> str:
+        """The path of the side files without their suffix."""
+        return f"{self._folder}/{self.name.stem}"
 
     def append(self, data: Buffer, batches: list[Placed]) -> None:
         """Append whole batches. Raises OSError, and nothing is appended then."""
@@ -132,7 +139,7 @@ class Segment:
         if timestamp > self.max_timestamp:
             self.max_timestamp = timestamp
             self.max_timestamp_offset = base
-        if self._since_index >= self._interval and position:
+        if base != self.end_offset or (self._since_index >= self._interval if position else self.name.gaps):
             self._since_index = 0
             self.index.append(base, position)
             if self.max_timestamp >= 0:
@@ -153,32 +160,12 @@ class Segment:
         if not self.has_transactions:
             return TransactionIndex()
         if self._transactions is None:
-            if saved := reads.from_thread(self, "txnindex", partial(self._saved_transactions, self.size)):
+            load = partial(index_files.load_transactions, self.disk, self.stem, self.size)
+            if saved := reads.from_thread(self, "txnindex", load):
                 return saved
-            self._transactions = reads.from_thread(self, "transactions", partial(self._scan_transactions, self.size))
-            self.settled = False
+            rebuilt = reads.from_thread(self, "transactions", partial(self._rebuilt, self.span()))
+            self._transactions, self.settled = rebuilt.transactions(), False
         return self._transactions
-
-    def _saved_transactions(self, size: int) -> TransactionIndex | None:
-        """Read the transaction index; None if it is missing, damaged or for another size of the segment."""
-        try:
-            saved = checkpoint.read(self.disk, self.side_path("txnindex"))
-        except UnreadableFileError:
-            return None
-        if saved is None or saved[0] != INDEX_VERSION:
-            return None
-        saved_size, index = _transactions_decoder.decode(saved[1])
-        return index if saved_size == size else None
-
-    def _scan_transactions(self, size: int) -> TransactionIndex:
-        index = TransactionIndex()
-        try:
-            for position, header in scan_batches(self.file.read, 0, size, verify=True):
-                if header.is_transactional:
-                    index.add(header, read_marker(self.file, position, header))
-        except DamageError as error:
-            raise self._damaged(error.damage) from error
-        return index
 
     @property
     def index(self) -> OffsetIndex:
@@ -202,143 +189,200 @@ class Segment:
         return 0 if self._index is None else len(self._index) * OFFSET_ENTRY_BYTES
 
     def read(
-        self, offset: int, max_bytes: int, *, end_offset: int, min_one: bool, epochs: tuple[int, int], reads: DiskReads
+        self,
+        offset: int,
+        max_bytes: int,
+        *,
+        end_offset: int,
+        min_one: bool,
+        epochs: LeaderEpochs,
+        reads: DiskReads,
+        max_batches: int = READ_BATCHES_MAX,
     ) -> memoryview:
-        """Read whole, undamaged batches from the one that contains `offset` or is the first after it; may be empty.
+        """Read whole, undamaged batches from the one that contains `offset` or is the first after it.
 
-        Raises LogDamagedError when the first of them is damaged, OSError.
+        The result is empty only because of the limits. Raises LogDamagedError if the first batch is damaged, OSError.
         """
         self.touched = True
-        position = self._cursors.get(offset, -1)
-        expected: int | None = offset
+        stop = self._intact_until(offset) if self.damage else self.size
+        expected, position = offset, self._cursors.get(offset, -1)
         if position < 0:
-            found = self._seek(offset, reads)
-            if found is None:
-                return _EMPTY
-            expected, position = found
-        chunk = reads.from_cache(self, position, partial(_read_chunk, position, self.size, max_bytes, min_one))
-        verified = maxsize if self.verified is None else self.verified.after(position)
+            expected, position = self.locate(offset, reads)
+        chunk = self._from_cache(reads, position, partial(_read_chunk, position, stop, max_bytes, min_one))
         used, following, damaged = whole_batches(
             chunk,
             end_offset=end_offset,
-            expected=None if self.name.gaps else expected,
-            epochs=epochs,
-            verified=verified,
-            max_batches=READ_BATCHES_MAX,
+            expected=expected,
+            epoch_span=epochs.span_at,
+            after_gaps=self.index.offsets_from(position, len(chunk), max_batches) if self.name.gaps else None,
+            max_batches=max_batches,
         )
-        if used > verified and self.verified is not None:
-            self.verified.add(position, position + used)
         if not used:
-            cut_off = len(chunk) < HEADER_BYTES or position + batch_size(chunk) > self.size
-            if damaged or cut_off:
-                raise self._damaged(Damage(position, "a batch is damaged"))
+            # A file that has shrunk returns less than was asked for.
+            size = batch_size(chunk) if len(chunk) >= HEADER_BYTES else stop + 1
+            if damaged or position + size > stop or (len(chunk) < size and (min_one or size <= max_bytes)):
+                raise self._damaged(f"the batch at byte {position} is invalid")
             return _EMPTY
         if len(self._cursors) >= _CURSORS_MAX and following not in self._cursors:
             del self._cursors[next(iter(self._cursors))]
         self._cursors[following] = position + used
         return chunk[:used]
 
+    def _from_cache(self, reads: DiskReads, key: Hashable, job: Callable[[ReadAt], T]) -> T:
+        try:
+            return reads.from_cache(self, key, job)
+        except (CorruptBatchError, OSError) as error:
+            if isinstance(error, OSError) and error.errno != errno.EIO:
+                raise
+            raise self._damaged(str(error)) from error
+
+    def _damaged(self, reason: str) -> SegmentDamagedError:
+        return SegmentDamagedError(f"{self.path} is damaged: {reason}", self.base_offset)
+
+    def _intact_until(self, offset: int) -> int:
+        """Return the position of the next damage. Raises LogDamagedError if `offset` is in a damaged range."""
+        for damaged in self.damage:
+            if offset in damaged.offsets:
+                self.require_intact(offset)
+            if offset < damaged.start_offset:
+                return damaged.position
+        return self.size
+
+    def require_intact(self, offset: int) -> None:
+        """Raise LogDamagedError if the segment is known to be damaged at or after `offset`."""
+        for first, end, _, _, reason in self.damage:
+            if offset < end:
+                raise SegmentDamagedError(f"{self.path} is damaged at the offsets {first} to {end - 1}: {reason}")
+
     def locate(self, offset: int, reads: DiskReads = BLOCKING) -> tuple[int, int]:
-        """Return (base offset, position) of the batch that contains `offset` or is the first after it, or the segment's
-        end.
+        """Return (base offset, position) of the batch or the damaged range that contains `offset` or is the first after
+        it, or the segment's end.
 
         Raises LogDamagedError, OSError.
         """
-        return self._seek(offset, reads) or (self.end_offset, self.size)
+        if offset >= self.end_offset:
+            return self.end_offset, self.size
+        for damaged in self.damage:
+            if offset in damaged.offsets:
+                return damaged.start_offset, damaged.position
+        self.load_indexes(reads)
+        start, following = self.index.floor(offset), self.index.higher(offset)
+        if start[0] == offset == self.index.offset_at(start[1], offset):
+            return start
+        stop = min(self._intact_until(offset), self.size if following is None else following[1])
+        place = self._from_cache(reads, ("seek", offset), partial(seek, start=start, stop=stop, offset=offset))
+        if place is None and (following is None or not self.name.gaps):
+            raise self._damaged(f"it lacks offset {offset}")
+        return place or following or start
+
+    def span(self, epoch_at: EpochAt = unknown_epoch) -> Span:
+        """Describe the segment's present content, for a check."""
+        return Span(self.base_offset, self.end_offset, 0, self.size, self.name.gaps, None, epoch_at)
+
+    def check(self, read: ReadAt, span: Span) -> CheckResults:
+        """Check the file, with the help of the saved offset index. This may run in a thread. Raises OSError."""
+        saved = index_files.load(self.disk, self.stem, self.base_offset) if span.gaps else None
+        if saved is not None and saved.offsets.knows_gaps and saved.end_offset >= (span.end_offset or 0):
+            span = span._replace(offset_index=saved.offsets)
+        yield from SegmentCheck(read, span).results()
+
+    def only_intact(self, results: CheckResults) -> Iterator[IntactBatch]:
+        """Yield the batches of a check. Raises LogDamagedError at the first damage."""
+        for result in results:
+            if isinstance(result, DamagedRange):
+                raise self._damaged(f"at byte {result.position}, {result.reason}")
+            if result is not None:
+                yield result
+
+    def batches(self, offset: int, read: ReadAt | None = None) -> Iterator[IntactBatch | DamagedRange]:
+        """Yield the batches and the known damage from `offset` on. Raises LogDamagedError for other damage, OSError."""
+        offset, position = self.locate(offset)
+        end = DamagedRange(self.end_offset, self.end_offset, self.size, self.size, "")
+        for damaged in (*self.damage, end):
+            if damaged.start_offset >= offset:
+                span = Span(offset, damaged.start_offset, position, damaged.position, self.name.gaps, self.index)
+                yield from self.only_intact(SegmentCheck(read or self.file.read, span).results())
+                if damaged is not end:
+                    yield damaged
+                offset, position = damaged.end_offset, damaged.stop
 
     def cut_point(self, offset: int) -> tuple[int, int]:
         """Return (end offset, position) after a truncation to `offset`: the end of the last batch that ends before
-        `offset`.
+        `offset`, or `offset` itself in a damaged range.
 
         If compaction has left gaps, the end is that batch's, so that a segment always ends with a batch. Raises
         LogDamagedError, OSError.
         """
-        if not self.name.gaps:
-            return self.locate(offset)
-        end = self.base_offset
         # Start from a batch that certainly ends before `offset`, if there is one.
-        start = self.index.floor(self.index.floor(offset)[0] - 1)[1]
-        try:
-            for position, header in scan_batches(self.file.read, start, self.size, verify=True):
-                if header.last_offset >= offset:
-                    return end, position
-                end = header.next_offset
-        except DamageError as error:
-            raise self._damaged(error.damage) from error
+        end = self.index.floor(self.index.floor(offset)[0] - 1)[0]
+        for result in self.batches(end):
+            if isinstance(result, DamagedRange):
+                if offset < result.end_offset:
+                    return offset, result.stop if offset > result.start_offset else result.position
+                end = result.end_offset
+            elif result.header.last_offset >= offset:
+                return end, result.position
+            else:
+                end = result.header.next_offset
         return end, self.size
 
-    def _seek(self, offset: int, reads: DiskReads) -> tuple[int, int] | None:
-        self.load_indexes(reads)
-        start = self.index.floor(offset)
-        if start[0] == offset:
-            return start
-        job = partial(seek, start=start, stop=self.size, offset=offset, contiguous=not self.name.gaps)
-        try:
-            return reads.from_cache(self, ("seek", offset), job)
-        except DamageError as error:
-            raise self._damaged(error.damage) from error
+    def rescan(self, read: ReadAt, span: Span) -> Steps[DamagedRange | None]:
+        """Rebuild end, indexes, timestamps and `damage` from the file. Raises OSError.
 
-    def _damaged(self, damage: Damage) -> LogDamagedError:
-        return LogDamagedError(
-            f"{self.path} is damaged at byte {damage.position}: {damage.reason}; the other replicas have these records"
-        )
-
-    def rescan(self, verify_from: int, end_there: int | None = None) -> Damage | None:
-        """Rebuild end, indexes and timestamps from the file, checking CRCs from `verify_from` on.
-
-        end_there: the offset that is known to be at that position. Stops at damage and returns it: `size` and
-        `end_offset` are then those of the undamaged part. Raises OSError.
+        If the span's end offset is unknown, the segment ends with its last intact batch. Damage after it is returned.
         """
-        self._forget()
-        epoch, stop = -1, self.file.size
-        try:
-            for verify, begin, end in ((False, 0, verify_from), (True, verify_from, stop)):
-                for position, header in scan_batches(self.file.read, begin, end, verify=verify):
-                    if self._misplaced(header) or header.partition_leader_epoch < epoch:
-                        return Damage(position, f"offset {header.base_offset} is out of place")
-                    epoch = header.partition_leader_epoch
-                    if header.is_transactional:
-                        self._index_transaction(header, read_marker(self.file, position, header))
-                    self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
-                    self._since_index += header.size
-                    self.size = position + header.size
-                if not verify and end_there not in (None, self.end_offset):
-                    return Damage(begin, f"{self.end_offset} is the end, not {end_there}")
-        except DamageError as error:
-            return error.damage
-        return None
-
-    def _misplaced(self, header: BatchHeader) -> bool:
-        if header.last_offset - self.base_offset > RELATIVE_OFFSET_MAX:
-            return True
-        if self.name.gaps:
-            return header.base_offset < self.end_offset
-        return header.base_offset != self.end_offset
-
-    def _forget(self) -> None:
         self._index, self._times = OffsetIndex(self.base_offset), TimeIndex(self.base_offset)
         self._cursors.clear()
-        self._transactions, self.has_transactions = None, False
+        self._transactions, self.has_transactions, self.damage = None, False, []
         self.size, self.end_offset, self._since_index = 0, self.base_offset, 0
         self.max_timestamp = self.max_timestamp_offset = -1
+        for result in self.check(read, span):
+            if isinstance(result, IntactBatch):
+                position, header, data = result
+                if header.is_transactional:
+                    self._index_transaction(header, marker_at(data, 0, header))
+                self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
+                self._since_index += len(data)
+                self.size = position + len(data)
+            elif result is not None and not result.offsets:
+                return result
+            elif result is not None:
+                self.damage.append(result)
+                self.size = result.stop
+            yield
+        if self.damage:
+            self.end_offset = max(self.end_offset, self.damage[-1].end_offset)
+        return None
 
-    def cut(
-        self, offset: int, newest: tuple[int, int] | None = None, open_transactions: Mapping[int, int] | None = None
-    ) -> None:
+    def twin(self) -> "Segment":
+        """Return a second, empty object for the same files, which a thread can fill."""
+        return Segment(self.disk, self._folder, self.name, self.file, self._interval)
+
+    def take_over(self, twin: "Segment") -> None:
+        """Continue with the damage that a twin's `rescan` has found, and with its indexes."""
+        assert twin.end_offset == self.end_offset, (self.path, twin.end_offset, self.end_offset)
+        self._index, self._times, self._transactions = twin.index, twin.times, twin.transactions()
+        self.size, self.damage, self.has_transactions = twin.size, twin.damage, twin.has_transactions
+        self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
+        self._cursors.clear()
+        self.settled = False
+
+    def cut(self, offset: int, newest: tuple[int, int], open_transactions: Mapping[int, int]) -> None:
         """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
 
-        newest: the result of `newest_before`. open_transactions: the log's at the new end. Without them, this reads the
-        segment. Raises LogDamagedError, OSError.
+        newest: the result of `newest_before`. open_transactions: the log's at the new end. Raises LogDamagedError,
+        OSError.
         """
-        newest = newest or run_steps(self.newest_before(offset))
         transactions = self.transactions()
         self.end_offset, self.size = self.cut_point(offset)
         if self.has_transactions:
             self.settled = False
-            if open_transactions is None:
-                self._transactions = self._scan_transactions(self.size)
-            else:
-                self._transactions = transactions.truncated(self.end_offset, open_transactions)
+            self._transactions = transactions.truncated(self.end_offset, open_transactions)
+        self.damage = [
+            damaged._replace(end_offset=min(damaged.end_offset, self.end_offset))
+            for damaged in self.damage
+            if damaged.start_offset < self.end_offset
+        ]
         self.index.truncate(self.end_offset)
         self.times.truncate(self.end_offset)
         self._cursors.clear()
@@ -352,86 +396,64 @@ class Segment:
         Raises LogDamagedError, OSError.
         """
         end, size = self.cut_point(offset)
-        known = self.times.largest_before(end)
-        newest = known or (-1, -1)
-        start = self.index.floor(newest[1])[1] if known else 0
-        batches = scan_batches(self.file.read, start, size, verify=False)
-        for count, (_, header) in enumerate(batches, 1):
+        newest = self.times.largest_before(end) or (-1, -1)
+        for count, result in enumerate(self.batches(max(newest[1], self.base_offset)), 1):
+            if result.position >= size:
+                break
             if not count % BATCHES_PER_STEP:
                 yield
-            if header.max_timestamp > newest[0]:
-                newest = header.max_timestamp, header.base_offset
+            if isinstance(result, IntactBatch) and result.header.max_timestamp > newest[0]:
+                newest = result.header.max_timestamp, result.header.base_offset
         return newest
 
     async def save_indexes(self) -> None:
         """Write the index files, so that the next start need not scan the segment. Raises LogDamagedError, OSError."""
-        offsets, timestamps = self.index, self.times
+        if self.damage:
+            return
         if self.max_timestamp >= 0:
-            timestamps.append(self.max_timestamp, self.max_timestamp_offset)
-        size = self.size.to_bytes(8, "big") + self.end_offset.to_bytes(8, "big")
-        append_ms = self.last_append_ms.to_bytes(8, "big")
-        index, times = size + offsets.encode(), append_ms + timestamps.encode()
-        version = WITH_TRANSACTIONS if self.has_transactions else INDEX_VERSION
-        if self.has_transactions:
-            transactions = msgspec.msgpack.encode((self.size, self.transactions()))
-            await checkpoint.write(self.disk, self.side_path("txnindex"), transactions, INDEX_VERSION)
-        await checkpoint.write(self.disk, self.side_path("index"), index, version)
-        await checkpoint.write(self.disk, self.side_path("timeindex"), times, INDEX_VERSION)
+            self.times.append(self.max_timestamp, self.max_timestamp_offset)
+        transactions = self.transactions() if self.has_transactions else None
+        indexes = SavedIndexes(self.size, self.end_offset, self.last_append_ms, self.index, self.times, transactions)
+        await index_files.save(self.disk, self.stem, indexes)
 
     def release_indexes(self) -> None:
         """Release the indexes from memory; they are loaded from their files when needed."""
-        self._index = self._times = self._transactions = None
-        self._cursors.clear()
+        if not self.damage:
+            self._index = self._times = self._transactions = None
+            self._cursors.clear()
 
-    def load_saved(self) -> bool:
-        """Load end, size and indexes from the index files; returns False if they are missing, damaged or of another
-        size.
-
-        Indexes can be rebuilt from the data, so a damaged one is not an error.
-        """
-        try:
-            offsets = checkpoint.read(self.disk, self.side_path("index"))
-            times = checkpoint.read(self.disk, self.side_path("timeindex"))
-            if offsets is None or times is None or len(offsets[1]) < 16 or len(times[1]) < 8:
-                return False
-            size = int.from_bytes(offsets[1][:8], "big")
-            transactions = self._saved_transactions(size) if offsets[0] == WITH_TRANSACTIONS else None
-            if size > self.file.size or times[0] != INDEX_VERSION or not (offsets[0] == INDEX_VERSION or transactions):
-                return False
-            index = OffsetIndex.decode(self.base_offset, offsets[1][16:], size)
-            time_index = TimeIndex.decode(self.base_offset, times[1][8:])
-        except UnreadableFileError:
-            return False
-        self.size, self.end_offset = size, int.from_bytes(offsets[1][8:16], "big")
-        self.last_append_ms = int.from_bytes(times[1][:8], "big")
-        self._index, self._times = index, time_index
-        self._transactions, self.has_transactions = transactions, transactions is not None
-        self.max_timestamp, self.max_timestamp_offset = time_index.last or (-1, -1)
-        self._since_index = size - index.floor(self.end_offset)[1]
-        return True
+    def use_saved(self, saved: SavedIndexes) -> None:
+        """Take end, size and indexes from the index files."""
+        self.size, self.end_offset, self.last_append_ms, self._index, self._times, self._transactions = saved
+        self.has_transactions = saved.transactions is not None
+        self.max_timestamp, self.max_timestamp_offset = saved.times.last or (-1, -1)
+        self._since_index = self.size - saved.offsets.floor(self.end_offset)[1]
 
     def load_indexes(self, reads: DiskReads) -> None:
         """Load or rebuild the offset and time indexes if they were released. Raises LogDamagedError, OSError."""
         if self._index is None:
-            job = partial(self._read_indexes, self.end_offset, self.size)
-            self._index, self._times = reads.from_thread(self, "index", job)
+            self._index, self._times, are_saved = reads.from_thread(self, "index", partial(self._indexes, self.span()))
+            self.settled = self.settled and are_saved
 
-    def _read_indexes(self, end_offset: int, size: int) -> tuple[OffsetIndex, TimeIndex]:
-        # A second object for the same files, because this may run in a thread.
-        segment = Segment(self.disk, self._folder, self.name, self.file, self._interval)
-        if not segment.load_saved() or (segment.end_offset, segment.size) != (end_offset, size):
-            damage = segment.rescan(size)
-            if damage is not None and segment.size < size:
-                raise self._damaged(damage)
-            # The file may still have batches that were truncated.
-            segment.index.truncate(end_offset)
-            segment.times.truncate(end_offset)
-        return segment.index, segment.times
+    def _indexes(self, span: Span) -> tuple[OffsetIndex, TimeIndex, bool]:
+        saved = index_files.load(self.disk, self.stem, self.base_offset)
+        is_current = saved is not None and (saved.end_offset, saved.size) == (span.end_offset, span.stop)
+        if saved is not None and is_current and (saved.offsets.knows_gaps or not span.gaps):
+            return saved.offsets, saved.times, True
+        rebuilt = self._rebuilt(span)
+        return rebuilt.index, rebuilt.times, False
+
+    def _rebuilt(self, span: Span) -> "Segment":
+        twin = self.twin()
+        run_steps(twin.rescan(self.file.read, span))
+        if twin.damage:
+            raise self._damaged(f"at byte {twin.damage[0].position}, {twin.damage[0].reason}")
+        return twin
 
 
 def _read_chunk(position: int, size: int, max_bytes: int, min_one: bool, read: ReadAt) -> memoryview:
     """Read at least a header, and with `min_one` the first batch, from a file of `size` bytes."""
-    chunk = read(position, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, size - position))
+    chunk = read(position, max(0, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, size - position)))
     first = batch_size(chunk) if len(chunk) >= HEADER_BYTES else 0
     if len(chunk) < first <= size - position and (min_one or first <= max_bytes):
         return read(position, first)

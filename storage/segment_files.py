@@ -4,9 +4,9 @@ All other modules get segments here and read them through `Segment.file`.
 """
 
 from ottla.storage.disk import Disk, DiskFile
+from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
 from ottla.storage.segment_name import SegmentName, parse
-from ottla.storage.verified_bytes import VerifiedBytes
 
 SIDE_FILES = ("index", "timeindex", "txnindex", "snapshot")
 REWRITTEN_FILE = "compacted.partial"
@@ -18,16 +18,27 @@ class SegmentFiles:
     `index_interval_bytes`.
     """
 
-    __slots__ = ("_void", "disk", "folder")
+    __slots__ = ("_void", "disk", "folder", "lost_end")
 
     def __init__(self, disk: Disk, folder: str) -> None:
         self.disk = disk
         self.folder = folder
+        self.lost_end = LostEnd(disk, folder)
         self._void: list[SegmentName] = []
 
     def names(self) -> list[SegmentName]:
         """Return the names of all segments in the folder, including those that are no longer part of the log."""
         return [name for name in map(parse, self.disk.list(self.folder)) if name is not None]
+
+    def were_used(self) -> bool:
+        """Return whether there is more than the empty segment with which a log is created. Raises OSError."""
+        for name in self.names():
+            file = self.open(name, 0).file
+            size = file.size
+            file.close()
+            if size or name.sequence:
+                return True
+        return False
 
     def create_segment(self, name: SegmentName, interval: int, now_ms: int) -> Segment:
         """Create a segment. Raises OSError."""
@@ -39,9 +50,7 @@ class SegmentFiles:
     def open(self, name: SegmentName, interval: int) -> Segment:
         """Open a segment of an earlier process; its content is not known yet. Raises OSError."""
         file = self.disk.open(f"{self.folder}/{name.file_name}")
-        segment = Segment(self.disk, self.folder, name, file, interval)
-        segment.verified = VerifiedBytes(file.size)
-        return segment
+        return Segment(self.disk, self.folder, name, file, interval)
 
     def open_again(self, segment: Segment) -> DiskFile:
         """Open a separate handle on a segment's data, which the caller closes. Raises OSError."""

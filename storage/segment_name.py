@@ -5,7 +5,7 @@
 - *sequence* counts all segments that the log ever had. A segment makes void everything that segments of smaller
   sequence have at or after its base offset; a `reset` segment makes all of them void. A truncation only begins a new
   segment at its offset: it becomes durable with one file name, and nothing is destroyed before that.
-- *revision* counts rewrites by compaction: the highest one of a (base, sequence) is valid.
+- *revision* counts rewrites by compaction or repair: the highest one of a (base, sequence) is valid.
 - `gaps`: offsets may be missing between batches because of compaction. Otherwise a missing offset is damage (the base
   offset is outside a batch's CRC).
 - `.new`: the segments before it are not known to be synced to their end. No record in it was acknowledged, so it may be

@@ -13,7 +13,7 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.records import stream
 from ottla.storage.disk import shortage
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
-from ottla.storage.errors import DiskFullError
+from ottla.storage.errors import DiskFullError, LogChangedError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
 from ottla.storage.partition_log import PartitionLog
@@ -25,13 +25,6 @@ class NoStrayLogError(OttlaError):
     """This node has no stray log of that name."""
 
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-
-
-class LogChangedError(OttlaError):
-    """A log was truncated, compacted or closed during a copy. The copy can be tried again."""
-
-    code = ErrorCode.KAFKA_STORAGE_ERROR
-    retriable = True
 
 
 class StrayLog(NamedTuple):
@@ -203,7 +196,11 @@ async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIter
     def read(reads: DiskReads) -> memoryview:
         if log.offline is not None or not unchanged():
             raise LogChangedError(f"{log.folder} was closed or changed while its records were copied")
-        return log.read(offset, READ_BYTES, end_offset=end_offset, reads=reads)
+        start = offset
+        for damaged in log.repair.damaged_offsets() if log.repair.is_checked else ():
+            # They cannot be repaired, because the other replicas have another history.
+            start = damaged.stop if start in damaged else start
+        return log.read(start, READ_BYTES, end_offset=end_offset, reads=reads)
 
     while batches := await read_without_blocking(read):
         yield batches

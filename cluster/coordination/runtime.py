@@ -20,8 +20,11 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.node_log import get_logger
+from ottla.storage.errors import LogDamagedError
 
 log = get_logger("coordination")
+
+RELOAD_PAUSE_S = 0.25
 
 
 class StateMachineFactory(Protocol[MachineT_co]):
@@ -118,6 +121,15 @@ class CoordinatorRuntime(Generic[MachineT]):
         except OttlaError as error:
             # The shard stays unavailable, because a part of its state is missing.
             log.error("coordinator cannot load", partition=shard.partition.name, error=str(error))
+            if isinstance(error, LogDamagedError):
+                await self._load_after_repair(shard)
+
+    async def _load_after_repair(self, shard: CoordinatorShard[MachineT]) -> None:
+        await asyncio.sleep(RELOAD_PAUSE_S)
+        await shard.wait_until(lambda: not shard.partition.log.is_damaged)
+        if not shard.closed.is_set():
+            shard.close_shard()
+            self._start_shard(shard.partition.identity)
 
     def shard(self, key: str) -> CoordinatorShard[MachineT]:
         """Return the shard of a key. Raises NotCoordinatorError."""

@@ -4,7 +4,7 @@ It loads the stored records, appends new decisions, and answers once they are co
 """
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import cached_property, partial
 from itertools import count
 from typing import Any, Generic, TypeVar
@@ -91,7 +91,7 @@ class CoordinatorShard(Generic[MachineT]):
                     return
                 step = next(steps, None)
                 await asyncio.sleep(0)
-        await self._committed_to(end)
+        await self.wait_until(lambda: self.partition.high_watermark >= end)
         if self.closed.is_set():
             return
         self._loaded = True
@@ -114,6 +114,9 @@ class CoordinatorShard(Generic[MachineT]):
                 if taken == RECORDS_PER_STEP:
                     yield taken
                     taken, now = 0, self._now()
+            if not found.batches:
+                # Compaction has removed the rest.
+                break
             offset = found.next_offset
         yield taken
         for _ in self.machine.read_all():
@@ -137,11 +140,12 @@ class CoordinatorShard(Generic[MachineT]):
         assert isinstance(machine, JoinsTransactions), f"{self.partition.name} has a transaction"
         return machine
 
-    async def _committed_to(self, offset: int) -> None:
+    async def wait_until(self, condition: Callable[[], bool]) -> None:
+        """Wait until the shard is closed, or a condition holds after the partition has woken its readers."""
         moved = asyncio.Event()
         self.partition.on_commit.add(moved.set)
         try:
-            while self.partition.high_watermark < offset and not self.closed.is_set():
+            while not condition() and not self.closed.is_set():
                 await moved.wait()
                 moved.clear()
         finally:

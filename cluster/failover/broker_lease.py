@@ -63,6 +63,7 @@ class BrokerLease:
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
         self.is_only_voter: Callable[[], bool] = lambda: False
+        self.has_damage: Callable[[], bool] = lambda: False
         """Returns whether this node is the active controller of a quorum without other voters."""
         self._controller = controller
         self._incarnation = incarnation
@@ -327,6 +328,7 @@ class BrokerLease:
             wall_ms=self._clock.shown_ms(),
             asks_to_stop=self._phase is _Phase.ASKING_TO_STOP,
             measurements=self.measure(),
+            is_intact=not self.has_damage(),
         )
         asked_ms = self._now_ms()
         try:

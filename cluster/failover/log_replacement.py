@@ -53,6 +53,7 @@ class LogReplacement:
         incarnation: Incarnation,
     ) -> None:
         self._follower = follower
+        self._replicas = replicas.partitions
         self._old_logs = replicas.replaced_logs
         self._metadata = metadata
         self._controller = controller
@@ -95,6 +96,9 @@ class LogReplacement:
             partition = image.partition(*identity)
             if partition and node_id in partition.replicas and partition.leader not in (NO_LEADER, node_id):
                 topics[identity], epochs[identity] = image.topics_by_id[identity.topic_id].name, partition.leader_epoch
+                if identity not in self._replicas:
+                    # A log that cannot be opened may have records from before any unclean election.
+                    epochs[identity] = 0
                 if request.may_be_in_sync or node_id in partition.isr or node_id in partition.elr:
                     counted_on.add(identity)
         with self._follower.suspended(topics):

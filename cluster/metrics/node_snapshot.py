@@ -77,6 +77,16 @@ class QuorumFacts(NamedTuple):
     records_s: float
 
 
+class RepairFacts(NamedTuple):
+    """The damage and the scrubs of a node."""
+
+    damaged_replicas: int = 0
+    repaired_segments: int = 0
+    scrubbed_bytes: int = 0
+    scrub_completed_ms: int = 0
+    """Wall clock; 0 before the first complete scrub."""
+
+
 class NodeSnapshot(NamedTuple):
     """All facts about a node.
 
@@ -116,3 +126,4 @@ class NodeSnapshot(NamedTuple):
     backup: BackupFacts = BackupFacts()
     degradations: Sequence[Degradation] = ()
     """Of all brokers."""
+    repair: RepairFacts = RepairFacts()

@@ -57,6 +57,8 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.repair.repairs import Repairs
+from ottla.cluster.repair.scrub import Scrub
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.authorization.authorizer import AllowAll, Authorizer
@@ -97,7 +99,6 @@ from ottla.kraft.store import RaftStore
 from ottla.node_log import get_logger
 from ottla.object_store.store import ObjectStore
 from ottla.storage.disk import Disk
-from ottla.storage.errors import REPLACE_DIRECTORY
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 
@@ -168,7 +169,10 @@ class Broker:
         wall_ms = environment.wall_clock.shown_ms()
         await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
         for folder, error in directory.failed.items():
-            log.error("log cannot be opened", folder=folder, error=f"{error}. {REPLACE_DIRECTORY}")
+            log.error("log cannot be opened", folder=folder, error=str(error))
+        for opened in directory.logs.values():
+            if opened.notes and (opened.is_damaged or opened.lost_end):
+                log.error("log is damaged", folder=opened.folder, error=opened.notes[0])
         if await recovery.set_aside_if_left_behind(disk):
             log.warning(
                 "joining again: the cluster was recovered without this node's metadata log", kept=recovery.KEPT_FOLDER
@@ -310,10 +314,13 @@ class Broker:
             disk, network, self.addresses, self.metadata, self.driver, self.replicas, self.lease, self.clock
         )
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)
+        config = DynamicConfig(self.node_id, self.metadata, self.config.static)
+        self.repairs = Repairs(self.replicas, self.directory, self.follower, self.metadata, self.rpc)
+        self.scrub = Scrub(self.directory, config, self.clock)
         self.housekeeping = Housekeeping(
             self.replicas,
             self.clock,
-            DynamicConfig(self.node_id, self.metadata, self.config.static),
+            config,
             self.metadata,
             self.config.log_retention_check_interval_ms,
             self.directory.loaded_ms,
@@ -453,6 +460,7 @@ class Broker:
         """Connect events to their handlers. The order matters."""
         self.controller.on_deposed.add(self.lease.deposed)
         self.lease.is_only_voter = self.controller.is_only_voter
+        self.lease.has_damage = self.repairs.has_damage
         self.links.on_death.add(self.driver.peer_unreachable)
         self.links.on_death.add(self.controller.peer_unreachable)
         self.links.on_change.add(self.leader_liveness.wake_waiters)

@@ -47,6 +47,8 @@ class Lifecycle:
                         broker.marker_sender.send_markers(),
                         broker.delays.run_delay_service(),
                         broker.housekeeping.run_housekeeping(),
+                        broker.repairs.run_repairs(),
+                        broker.scrub.run_scrubs(),
                         broker.object_storage.run_when_needed(),
                         broker.deliveries.run_consumers(),
                         broker.member_notifier.run_member_sweeps(),

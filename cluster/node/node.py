@@ -382,9 +382,7 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         rng=environment.rng,
         config=broker.config,
         advertised=endpoints,
-        log_dir=LogDirService(
-            broker.config.log_dir, broker.replicas.partitions, broker.replicas.stray_logs, environment.disk
-        ),
+        log_dir=LogDirService(broker.config.log_dir, broker.replicas, environment.disk, broker.repairs, broker.scrub),
         quotas=broker.quotas,
         authorizer=broker.authorizer,
         acls=broker.acls,

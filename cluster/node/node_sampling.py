@@ -19,6 +19,7 @@ def observe_broker(broker: Broker, listeners: Sequence[ConnectedClients], metric
         broker.lease,
         broker.readiness,
         broker.replicas,
+        broker.repairs,
         broker.follower,
         broker.coordinators,
         broker.reporter,

@@ -12,6 +12,7 @@ from ottla.cluster.metrics.node_snapshot import (
     BackupFacts,
     NodeSnapshot,
     QuorumFacts,
+    RepairFacts,
     ReplicaCounts,
     ReplicaFacts,
     TransactionCounts,
@@ -101,6 +102,12 @@ class NodeSurvey:
             await self._transactions(),
             await self._backup(),
             degradations=broker.lease.health.degradations if broker.lease.holds else (),
+            repair=RepairFacts(
+                broker.repairs.count_damaged_replicas(),
+                broker.repairs.repaired_segments,
+                broker.scrub.read_bytes,
+                broker.scrub.position.completed_ms,
+            ),
         )
 
     async def _backup(self) -> BackupFacts:

@@ -19,7 +19,7 @@ from ottla.kraft.metadata.requests import LostLog
 from ottla.node_log import get_logger
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, shortage
-from ottla.storage.errors import UnreadableFileError
+from ottla.storage.errors import LogOfflineError, UnreadableFileError
 from ottla.storage.log_directory import LogDirectory
 
 log = get_logger("replicas")
@@ -56,12 +56,13 @@ class StoredHighWatermarks:
     def find_lost_logs(self) -> tuple[LostLog, ...]:
         """Return the logs that lack committed records at their end, or cannot be opened. Call this at the start."""
         lost, lines = [], RateLimitedLogger(log)
-        for (topic_id, number), committed in self._stored.items():
+        without_end: HighWatermarks = {key: 0 for key, opened in self._directory.logs.items() if opened.lost_end}
+        for (topic_id, number), committed in {**without_end, **self._stored}.items():
             opened = self._directory.get(topic_id, number)
             if opened is None and committed:
                 # The topic may also have been deleted just before the stop. The controller knows.
                 lost.append(LostLog(UUID(topic_id), number, is_empty=not self._directory.failed))
-            elif opened is not None and opened.log_end_offset < committed:
+            elif opened is not None and (opened.log_end_offset < committed or opened.lost_end):
                 lost.append(LostLog(UUID(topic_id), number))
                 lines.write(
                     logging.ERROR,
@@ -71,6 +72,14 @@ class StoredHighWatermarks:
                     high_watermark=committed,
                 )
         return tuple(lost)
+
+    def forget_lost_ends(self) -> None:
+        """Let the logs forget their lost ends, because the registration has reported them."""
+        for opened in self._directory.logs.values():
+            try:
+                opened.forget_lost_end()
+            except LogOfflineError as error:
+                self._lines.write(logging.WARNING, "the next start will report a loss again", error=str(error))
 
     async def run_checkpoints(self) -> None:
         """Save the high watermarks periodically, until cancelled."""

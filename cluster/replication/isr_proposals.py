@@ -148,7 +148,7 @@ class IsrProposals:
             caught_up_since_ms = self._now_ms() - self.lag_time_max_ms
             partition.await_followers(state.needed(self._degraded, self._controller.eligible, caught_up_since_ms))
 
-    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration | LeaderState]) -> None:
+    async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
         """Ask for new leaders of partitions that this node should lead but cannot read.
 
         Nothing changes when no other node has all acknowledged records.

@@ -35,7 +35,7 @@ from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.node_log import get_logger
 from ottla.records.stream import batch_count
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
-from ottla.storage.errors import BatchTooLargeError, NotCachedError
+from ottla.storage.errors import BatchTooLargeError, LogDamagedError, NotCachedError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
 # A new high watermark is not urgent: it is sent with the next records, or after this time.
@@ -165,7 +165,10 @@ class LeaderSession:
             partition.leader()
             partition.check_epoch(request.leader_epoch)
             diverged_at = _divergence(partition, request)
-        except (NotLeaderOrFollowerError, FencedLeaderEpochError, UnknownLeaderEpochError) as error:
+            if diverged_at is not None:
+                # Damage may hide an epoch. The follower would then truncate the only intact copy.
+                partition.log.require_complete()
+        except (NotLeaderOrFollowerError, FencedLeaderEpochError, UnknownLeaderEpochError, LogDamagedError) as error:
             self._refuse(request, error.code)
             return
         if diverged_at is not None:

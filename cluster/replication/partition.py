@@ -24,7 +24,7 @@ from ottla.records import stream
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING, DiskReads
-from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
+from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
@@ -65,7 +65,6 @@ class Partition:
         """Set only while `on_append` runs, so that idle partitions hold no batches."""
         self.on_commit: Callbacks[()] = Callbacks()
         self.on_offline: Callbacks[()] = Callbacks()
-        self.on_damage: Callbacks[Partition, int, LogDamagedError] = Callbacks()
         self.offline: Exception | None = None
         self.unclean_epoch = 0
         """The leader may lack acknowledged records of earlier leader epochs."""
@@ -408,9 +407,6 @@ class Partition:
         """
         try:
             batches = self.log.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
-        except LogDamagedError as error:
-            self.on_damage.run(self, offset, error)
-            raise
         except LogOfflineError as error:
             self._failed(error)
             raise

@@ -16,7 +16,6 @@ from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork, PeerStream
 from ottla.cluster.replication import applied_metadata
-from ottla.cluster.replication.damaged_replicas import DamagedReplicas
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES, DiskGuard
 from ottla.cluster.replication.high_watermarks import StoredHighWatermarks
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
@@ -48,7 +47,7 @@ IN_USE_MS = 60_000
 class ReplicaManager:
     """Owns the partitions of one broker.
 
-    `on_log_lost` runs when a replica's log goes offline after an I/O error.
+    `on_log_lost` runs when a replica's log goes offline after an I/O error, `on_damage` when one needs a repair.
     """
 
     def __init__(
@@ -67,6 +66,7 @@ class ReplicaManager:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
         self.on_copy_needed: Callbacks[TopicIdPartition, str, bool] = Callbacks()
+        self.on_damage: Callbacks[Partition] = Callbacks()
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
@@ -87,7 +87,6 @@ class ReplicaManager:
         self._incarnation = incarnation
         self._addresses = addresses
         self._proposals = IsrProposals(controller, clock)
-        self._damaged = DamagedReplicas(self._proposals)
         self.consider_join = self._proposals.consider_join
         self.consider_leave = self._proposals.consider_leave
         self._lines = RateLimitedLogger(log)
@@ -113,7 +112,6 @@ class ReplicaManager:
             tasks.create_task(self._proposals.send_proposals())
             tasks.create_task(self._watch_lag())
             tasks.create_task(self._high_watermarks.run_checkpoints())
-            tasks.create_task(self._damaged.run_repairs())
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
@@ -179,13 +177,16 @@ class ReplicaManager:
                 )
 
     async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
-        """Ask the controller to replace this node as leader of partitions whose logs cannot be opened here."""
+        """Ask the controller to replace this node as leader of partitions whose logs it cannot read.
+
+        Nodes that the given ISR omits lead only if no other one can.
+        """
         await self._proposals.request_new_leaders(led)
 
     def lead(self, identity: TopicIdPartition, registration: PartitionRegistration, min_insync_replicas: int) -> None:
         """Start leading a partition in the leader epoch of `registration`."""
         self._unfollow(identity)
-        partition = self._usable(identity)
+        partition = self._usable(identity, registration)
         if partition is None:
             return
         if isinstance(partition.role, LeaderState):
@@ -213,7 +214,7 @@ class ReplicaManager:
 
     def follow(self, identity: TopicIdPartition, registration: PartitionRegistration) -> None:
         """Start following the leader of `registration`, or wait for one when there is none."""
-        partition = self._usable(identity)
+        partition = self._usable(identity, registration)
         if partition is None:
             return
         partition.become_follower(registration.leader, registration.leader_epoch)
@@ -354,6 +355,7 @@ class ReplicaManager:
 
     def registered_again(self) -> None:
         """Send this broker's new epoch to the leaders that it follows."""
+        self._high_watermarks.forget_lost_ends()
         for fetcher in self._fetchers.values():
             fetcher.introduce_again()
 
@@ -404,9 +406,11 @@ class ReplicaManager:
         partition = Partition(identity, topic, opened, self.node_id, self.disk_guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
         partition.on_offline.add(partial(self._offline, identity))
-        partition.on_damage.add(self._damaged.add_damage)
+        opened.repair.on_damage.add(partial(self.on_damage.run, partition))
         self.partitions[identity] = partition
         self._by_log[opened] = partition
+        if opened.repair.is_needed:
+            self.on_damage.run(partition)
 
     def _offline(self, identity: TopicIdPartition) -> None:
         """Report the failure so that other brokers take over leadership. The next start checks the log (bugs.md S1)."""
@@ -421,10 +425,15 @@ class ReplicaManager:
         self._unfollow(identity)
         self.on_log_lost.run()
 
-    def _usable(self, identity: TopicIdPartition) -> Partition | None:
-        """Return the replica, unless its log could not be opened or is offline."""
+    def _usable(self, identity: TopicIdPartition, registration: PartitionRegistration) -> Partition | None:
+        """Return the replica for a new role, unless its log could not be opened or is offline."""
         partition = self.partitions.get(identity)
-        return partition if partition is not None and partition.offline is None else None
+        if partition is None or partition.offline is not None:
+            return None
+        # After a loss of metadata, the log may really have later epochs.
+        if not partition.unconfirmed_end:
+            partition.log.reject_epochs_after(registration.leader_epoch)
+        return partition
 
     def _fetcher(self, peer: Peer) -> ReplicaFetcher:
         fetcher = self._fetchers.get(peer)

@@ -1,14 +1,18 @@
-"""Reports this node's data directory: the size of each replica, stray logs, and the free space."""
+"""Reports this node's data directory: the size of each replica, stray logs, damage, and the free space."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator
 
 from ottla.callbacks import Callbacks
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.errors import NotLeaderOrFollowerError
+from ottla.cluster.repair.repairs import Repairs
+from ottla.cluster.repair.scrub import Scrub
+from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
-from ottla.storage.stray_logs import StrayLog, StrayLogs
+from ottla.storage.stray_logs import StrayLog
 
 log = get_logger("replicas")
 
@@ -16,12 +20,12 @@ log = get_logger("replicas")
 class LogDirService:
     """Describes the only log directory of this broker. path: its name; `replicas`: this broker's replicas."""
 
-    def __init__(
-        self, path: str, replicas: Mapping[TopicIdPartition, Partition], stray_logs: StrayLogs, disk: Disk
-    ) -> None:
+    def __init__(self, path: str, replicas: ReplicaManager, disk: Disk, repairs: Repairs, scrub: Scrub) -> None:
         self.path = path
-        self._stray_logs = stray_logs
-        self._replicas = replicas
+        self.repairs = repairs
+        self.scrub = scrub
+        self._stray_logs = replicas.stray_logs
+        self._replicas = replicas.partitions
         self._disk = disk
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
@@ -54,6 +58,15 @@ class LogDirService:
         found = await self._stray_logs.delete(folder)
         self.on_audit_event.run(AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"stray log:{folder}"))
         log.info("stray log deleted", folder=folder, records=found.end_offset - found.start_offset)
+
+    async def accept_loss(self, caller: Caller, topic: str, number: int, offsets: range) -> None:
+        """Give up damaged records of a partition that this node leads. Raises the errors of `Repairs.accept_loss`."""
+        partition = next((replica for replica in self.replicas([topic]) if replica.identity.partition == number), None)
+        if partition is None:
+            raise NotLeaderOrFollowerError(f"this node has no replica of {topic}-{number}", -1, -1)
+        await self.repairs.accept_loss(partition, offsets)
+        resource = f"damaged records:{partition.name}:{offsets.start}-{offsets.stop - 1}"
+        self.on_audit_event.run(AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=resource))
 
 
 def offset_lag(partition: Partition) -> int:

@@ -11,7 +11,8 @@ from msgspec import Meta
 
 from ottla.kraft.metadata.config_engine import INT32_MAX, INT64_MAX, INT64_MIN, Definition, definitions, dotted
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteBrokerConfig, RemoteTopicConfig
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, RemoteTopicConfig
+from ottla.kraft.metadata.scrub_config import ScrubConfig
 from ottla.kraft.metadata.transaction_config import TRANSACTION_KEYS
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
@@ -199,7 +200,7 @@ class TopicConfig(RemoteTopicConfig, frozen=True, kw_only=True, rename=dotted):
         return "compact" in self.cleanup_policy
 
 
-class BrokerConfig(RemoteBrokerConfig, frozen=True, kw_only=True, rename=dotted):
+class BrokerConfig(ScrubConfig, frozen=True, kw_only=True, rename=dotted):
     """The settings of all brokers that can change while they run, besides the defaults of topics (TOPIC_SYNONYMS)."""
 
     auto_create_topics_enable: Annotated[

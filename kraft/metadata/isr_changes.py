@@ -93,7 +93,9 @@ def _replace_leader(
         proposal.partition,
         partition,
         draft.facts(proposal.topic_id),
-        RequestedReplicas(lost=frozenset([leader])),
+        RequestedReplicas(
+            lost=frozenset([leader]), spared=frozenset(partition.isr) - {member.node_id for member in proposal.isr}
+        ),
     )
     if record is None or record.leader is None or record.leader == NO_LEADER:
         raise IneligibleReplicaError(

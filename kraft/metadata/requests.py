@@ -85,6 +85,8 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     wall_ms: int = -1
     asks_to_stop: bool = False
     measurements: Measurements = Measurements()
+    is_intact: bool = False
+    """None of its replicas waits for a repair. Release 0.1.0 never says so."""
 
 
 class CheckSafeToStop(_Request, frozen=True, tag="check_safe_to_stop"):
@@ -208,7 +210,7 @@ class IsrMember(Struct, frozen=True, array_like=True):
 
 class IsrProposal(Struct, frozen=True, kw_only=True):
     """The ISR that a leader proposes, and the epochs that it is based on. log_lost: the leader cannot read its log, and
-    requests another leader.
+    requests another leader, if possible one of `isr`.
     """
 
     topic_id: UUID

@@ -31,8 +31,8 @@ def check(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Check that every node serves, every replica is in sync, and a record can be written and read. Exit code 0
-    if so.
+    """Check that every node serves, every replica is in sync and without known damage, and a record can be written
+    and read. Exit code 0 if so.
     """
     from ottla.client.cluster_check import check_cluster
 

@@ -4,11 +4,10 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Protocol, Self, TypeVar
 
-import grpc.aio
-
 from ottla.client.cluster_view import ClusterView
-from ottla.client.errors import BrokerError, NoBrokerError
+from ottla.client.errors import BrokerError
 from ottla.client.group_admin import GroupAdmin
+from ottla.client.log_dir_admin import TIMEOUT_S, LogDirAdmin
 from ottla.client.offsets import OffsetAndTime, OffsetSpec, find_offsets
 from ottla.client.retrying import retry_while_unavailable
 from ottla.client.security.acl_roles import acl_operation
@@ -17,14 +16,13 @@ from ottla.client.security.passwords import ITERATIONS_MIN, MECHANISMS, salted_c
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import admin_pb2_grpc, common_pb2
 
-TIMEOUT_S = 15.0
 QUORUM_TIMEOUT_S = 40.0
 STORE_TIMEOUT_S = 300.0
 
 Reply = TypeVar("Reply")
 
 
-class Admin(GroupAdmin):
+class Admin(GroupAdmin, LogDirAdmin):
     """Administers a cluster: `async with Admin("host:port") as admin`. Results are ottla.v1 messages.
 
     Every method raises BrokerError if the cluster rejects the request, and NoBrokerError if no node responds.
@@ -278,27 +276,6 @@ class Admin(GroupAdmin):
         )
         return list(reply.positions)
 
-    async def log_dir(self, node_id: int, topics: Sequence[str] = ()) -> pb.DescribeLogDirsResponse:
-        """Describe the logs in a node's data directory, of the named topics or all."""
-        await self._view.refresh([])
-        request = pb.DescribeLogDirsRequest(topics=topics)
-        return await self._ask(lambda stub, timeout: stub.DescribeLogDirs(request, timeout=timeout), node_id=node_id)
-
-    async def read_stray_log(self, node_id: int, folder: str, offset: int) -> bytes:
-        """Read record batches of a stray log, starting with the one that contains `offset`. Returns b"" at the end.
-        `log_dir` lists a node's stray logs.
-        """
-        await self._find(node_id)
-        request = pb.ReadStrayLogRequest(folder=folder, offset=offset)
-        reply = await self._ask(lambda stub, timeout: stub.ReadStrayLog(request, timeout=timeout), node_id=node_id)
-        return reply.batches
-
-    async def delete_stray_log(self, node_id: int, folder: str) -> None:
-        """Permanently delete a stray log of a node."""
-        await self._find(node_id)
-        request = pb.DeleteStrayLogRequest(folder=folder)
-        await self._ask(lambda stub, timeout: stub.DeleteStrayLog(request, timeout=timeout), node_id=node_id)
-
     async def unregister_broker(self, node_id: int) -> None:
         """Remove a broker that is permanently lost. Refused while it is alive, has a vote, or holds the last copy of
         acknowledged records.
@@ -448,18 +425,6 @@ class Admin(GroupAdmin):
         for user in reply.users:
             _raise(user)
 
-    async def _find(self, node_id: int) -> None:
-        """Look up the address of a node. Raises NoBrokerError."""
-        if node_id not in self._view.addresses:
-            await self._view.refresh([])
-        self._view.channel_to(node_id)
-
-    async def _leader(self, topic: str, partition: int) -> int:
-        await self._view.refresh([topic])
-        if (node_id := self._view.leader(topic, partition).node_id) < 0:
-            raise NoBrokerError(f"{topic}-{partition} is unknown or has no leader at the moment")
-        return node_id
-
     async def _ask_all(
         self, attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]]
     ) -> list[Reply]:
@@ -471,18 +436,6 @@ class Admin(GroupAdmin):
 
         await self._view.refresh([])
         return await retry_while_unavailable(self._view, [], ask_once)
-
-    async def _ask(
-        self,
-        attempt: Callable[["admin_pb2_grpc.AdminServiceAsyncStub", float], Awaitable[Reply]],
-        timeout_s: float = TIMEOUT_S,
-        node_id: int | None = None,
-    ) -> Reply:
-        self._view.check_cluster()
-        try:
-            return await self._view.call(attempt, timeout_s=timeout_s, node_id=node_id)
-        except grpc.aio.AioRpcError as error:
-            raise BrokerError.of_call(error) from error
 
 
 class _HasError(Protocol):

@@ -11,7 +11,8 @@ from ottla.client.consumer import Consumer
 from ottla.client.errors import BrokerError
 from ottla.client.maintenance.shared_hosts import placed_partitions, shared_host_warnings
 from ottla.client.producer import Producer
-from ottla.client.stray_logs import StrayLogCopy, find_stray_logs
+from ottla.client.repair import damage_in, describe_log_dirs
+from ottla.client.stray_logs import StrayLogCopy, stray_logs_in
 from ottla.errors import ErrorCode, OttlaError
 from ottla.v1 import admin_pb2 as pb
 
@@ -21,6 +22,7 @@ ATTEMPT_S = 15.0
 DELIVERY_S = 5.0
 PAUSE_S = 0.3
 NAMED_MAX = 3
+DAMAGE_MAX = 10
 
 
 class Finding(NamedTuple):
@@ -79,8 +81,15 @@ class _Look:
             if len(cluster.brokers) < self._nodes:
                 problems.append(f"{len(cluster.brokers)} of {self._nodes} nodes have joined")
             partitions = sum(len(topic.partitions) for topic in topics)
-            self.waits_for = "the list of stray logs"
-            warnings = _stray_logs((await find_stray_logs(admin)).copies)
+            self.waits_for = "the state of the nodes' logs"
+            responses, silent = await describe_log_dirs(admin)
+            # A fenced node is named already.
+            fenced = {broker.node_id for broker in cluster.brokers if broker.fenced}
+            damage = damage_in(responses, [node_id for node_id in silent if node_id not in fenced]).problems()
+            problems += damage[:DAMAGE_MAX]
+            if len(damage) > DAMAGE_MAX:
+                problems.append(f"there are {len(damage) - DAMAGE_MAX} more findings about damage")
+            warnings = _stray_logs(stray_logs_in(responses))
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
             if problems:
                 return Finding(problems, len(cluster.brokers), partitions, warnings=warnings)

@@ -8,6 +8,7 @@ from ottla.client.admin import Admin
 from ottla.client.errors import BrokerError, ClientError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
+from ottla.client.repair import describe_log_dirs
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import iter_headers
 from ottla.records.record import Record, decode_batch
@@ -32,26 +33,14 @@ class StrayLogSurvey(NamedTuple):
 
 async def find_stray_logs(admin: Admin) -> StrayLogSurvey:
     """Query every serving node; the others count as silent."""
-    found = StrayLogSurvey([], [])
+    responses, silent = await describe_log_dirs(admin)
+    return StrayLogSurvey(stray_logs_in(responses), silent)
 
-    async def ask(node_id: int) -> None:
-        try:
-            # No topic has an empty name, so the response contains only stray logs.
-            answer = await admin.log_dir(node_id, [""])
-        except OttlaError:
-            found.silent.append(node_id)
-        else:
-            found.copies.extend(StrayLogCopy(node_id, each) for each in answer.stray_logs)
 
-    async with asyncio.TaskGroup() as tasks:
-        for broker in (await admin.describe_cluster()).brokers:
-            if broker.fenced:
-                found.silent.append(broker.node_id)
-            else:
-                tasks.create_task(ask(broker.node_id))
-    found.silent.sort()
-    found.copies.sort(key=lambda each: (each.log.topic, each.log.partition, each.node_id))
-    return found
+def stray_logs_in(responses: Iterable[pb.DescribeLogDirsResponse]) -> list[StrayLogCopy]:
+    """Return the stray logs in the nodes' responses, by topic, partition and node."""
+    copies = [StrayLogCopy(response.node_id, stray) for response in responses for stray in response.stray_logs]
+    return sorted(copies, key=lambda copy: (copy.log.topic, copy.log.partition, copy.node_id))
 
 
 def copies_to_restore(copies: Iterable[StrayLogCopy]) -> dict[int, list[StrayLogCopy]]:

@@ -59,6 +59,10 @@ class SimFile:
             raise BlockingIOError(errno.EAGAIN, "not in the page cache", self._path)
         return self.read(position, length)
 
+    def read_uncached(self, position: int, length: int) -> memoryview:
+        """Return up to `length` bytes. Raises OSError."""
+        return self.read(position, length)
+
     def truncate(self, size: int) -> None:
         """Truncate the file. Raises OSError."""
         self._check()

@@ -99,7 +99,7 @@ class SimServices:
 
     def __init__(self, broker: Broker, disk: Disk) -> None:
         self._handlers: list[grpc.GenericRpcHandler] = []
-        log_dir = LogDirService(broker.config.log_dir, broker.replicas.partitions, broker.replicas.stray_logs, disk)
+        log_dir = LogDirService(broker.config.log_dir, broker.replicas, disk, broker.repairs, broker.scrub)
         memory = RequestMemory()
         # Simulated gRPC clients use the peer address.
         services = grpc_services(broker, PEER, RequestDurations(), log_dir, memory)

@@ -1987,6 +1987,8 @@ class DescribeLogDirsResponse(_message.Message):
     USABLE_BYTES_FIELD_NUMBER: _builtins.int
     REPLICAS_FIELD_NUMBER: _builtins.int
     STRAY_LOGS_FIELD_NUMBER: _builtins.int
+    DAMAGED_RANGES_FIELD_NUMBER: _builtins.int
+    UNREADABLE_LOGS_FIELD_NUMBER: _builtins.int
     node_id: _builtins.int
     log_dir: _builtins.str
     total_bytes: _builtins.int
@@ -1996,6 +1998,14 @@ class DescribeLogDirsResponse(_message.Message):
     def replicas(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReplicaLog]: ...
     @_builtins.property
     def stray_logs(self) -> _containers.RepeatedCompositeFieldContainer[Global___StrayLog]: ...
+    @_builtins.property
+    def damaged_ranges(self) -> _containers.RepeatedCompositeFieldContainer[Global___DamagedRange]:
+        """Of all topics; at most a thousand."""
+
+    @_builtins.property
+    def unreadable_logs(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """For each replica whose log cannot be opened, the reason."""
+
     def __init__(
         self,
         *,
@@ -2005,14 +2015,152 @@ class DescribeLogDirsResponse(_message.Message):
         usable_bytes: _builtins.int = ...,
         replicas: _abc.Iterable[Global___ReplicaLog] | None = ...,
         stray_logs: _abc.Iterable[Global___StrayLog] | None = ...,
+        damaged_ranges: _abc.Iterable[Global___DamagedRange] | None = ...,
+        unreadable_logs: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["log_dir", b"log_dir", "node_id", b"node_id", "replicas", b"replicas", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "usable_bytes", b"usable_bytes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["damaged_ranges", b"damaged_ranges", "log_dir", b"log_dir", "node_id", b"node_id", "replicas", b"replicas", "stray_logs", b"stray_logs", "total_bytes", b"total_bytes", "unreadable_logs", b"unreadable_logs", "usable_bytes", b"usable_bytes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeLogDirsResponse: _TypeAlias = DescribeLogDirsResponse  # noqa: Y015
+
+@_typing.final
+class DamagedRange(_message.Message):
+    """Offsets that a replica cannot read. If last_offset is below first_offset, only its producer state is being rebuilt."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_OFFSET_FIELD_NUMBER: _builtins.int
+    LOST_FIELD_NUMBER: _builtins.int
+    OBSTACLE_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    first_offset: _builtins.int
+    last_offset: _builtins.int
+    lost: _builtins.bool
+    """From the leader: no replica has an intact copy. AcceptLoss ends this state."""
+    obstacle: _builtins.str
+    """Why it is not repaired yet; empty if no attempt has failed."""
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        first_offset: _builtins.int = ...,
+        last_offset: _builtins.int = ...,
+        lost: _builtins.bool = ...,
+        obstacle: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "last_offset", b"last_offset", "lost", b"lost", "obstacle", b"obstacle", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___DamagedRange: _TypeAlias = DamagedRange  # noqa: Y015
+
+@_typing.final
+class ScrubRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    START_FIELD_NUMBER: _builtins.int
+    start: _builtins.bool
+    """Begin a scrub; one that is running begins again. Otherwise the request changes nothing."""
+    def __init__(
+        self,
+        *,
+        start: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["start", b"start"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScrubRequest: _TypeAlias = ScrubRequest  # noqa: Y015
+
+@_typing.final
+class ScrubResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    RUNNING_FIELD_NUMBER: _builtins.int
+    READ_BYTES_FIELD_NUMBER: _builtins.int
+    REMAINING_BYTES_FIELD_NUMBER: _builtins.int
+    SKIPPED_LOGS_FIELD_NUMBER: _builtins.int
+    running: _builtins.bool
+    read_bytes: _builtins.int
+    """By all scrubs since the node has started."""
+    remaining_bytes: _builtins.int
+    """An estimate for the running scrub."""
+    skipped_logs: _builtins.int
+    """The logs that the current or last scrub could not read for another reason than damage."""
+    def __init__(
+        self,
+        *,
+        running: _builtins.bool = ...,
+        read_bytes: _builtins.int = ...,
+        remaining_bytes: _builtins.int = ...,
+        skipped_logs: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["read_bytes", b"read_bytes", "remaining_bytes", b"remaining_bytes", "running", b"running", "skipped_logs", b"skipped_logs"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScrubResponse: _TypeAlias = ScrubResponse  # noqa: Y015
+
+@_typing.final
+class AcceptLossRequest(_message.Message):
+    """The offsets must be exactly those of a DamagedRange of the leader. The request fails with INVALID_REQUEST unless every
+    replica confirms that it has no intact copy.
+    """
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_OFFSET_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    partition: _builtins.int
+    first_offset: _builtins.int
+    last_offset: _builtins.int
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        first_offset: _builtins.int = ...,
+        last_offset: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["first_offset", b"first_offset", "last_offset", b"last_offset", "partition", b"partition", "topic", b"topic"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptLossRequest: _TypeAlias = AcceptLossRequest  # noqa: Y015
+
+@_typing.final
+class AcceptLossResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptLossResponse: _TypeAlias = AcceptLossResponse  # noqa: Y015
 
 @_typing.final
 class UnregisterBrokerRequest(_message.Message):

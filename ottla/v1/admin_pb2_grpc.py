@@ -121,6 +121,16 @@ class AdminServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.FromString,
                 _registered_method=True)
+        self.Scrub = channel.unary_unary(
+                '/ottla.v1.AdminService/Scrub',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.ScrubRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.ScrubResponse.FromString,
+                _registered_method=True)
+        self.AcceptLoss = channel.unary_unary(
+                '/ottla.v1.AdminService/AcceptLoss',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.AcceptLossRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.AcceptLossResponse.FromString,
+                _registered_method=True)
         self.UnregisterBroker = channel.unary_unary(
                 '/ottla.v1.AdminService/UnregisterBroker',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.UnregisterBrokerRequest.SerializeToString,
@@ -348,6 +358,20 @@ class AdminServiceServicer(object):
 
     def DeleteStrayLog(self, request, context):
         """Missing associated documentation comment in .proto file."""
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Scrub(self, request, context):
+        """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def AcceptLoss(self, request, context):
+        """Gives up damaged records of which no replica has an intact copy. Call the partition's leader.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -594,6 +618,16 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.DeleteStrayLog,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.SerializeToString,
+            ),
+            'Scrub': grpc.unary_unary_rpc_method_handler(
+                    servicer.Scrub,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.ScrubRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.ScrubResponse.SerializeToString,
+            ),
+            'AcceptLoss': grpc.unary_unary_rpc_method_handler(
+                    servicer.AcceptLoss,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.AcceptLossRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.AcceptLossResponse.SerializeToString,
             ),
             'UnregisterBroker': grpc.unary_unary_rpc_method_handler(
                     servicer.UnregisterBroker,
@@ -1177,6 +1211,60 @@ class AdminService(object):
             '/ottla.v1.AdminService/DeleteStrayLog',
             ottla_dot_v1_dot_admin__pb2.DeleteStrayLogRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.DeleteStrayLogResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Scrub(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/Scrub',
+            ottla_dot_v1_dot_admin__pb2.ScrubRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.ScrubResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AcceptLoss(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/AcceptLoss',
+            ottla_dot_v1_dot_admin__pb2.AcceptLossRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.AcceptLossResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -54,6 +54,10 @@ class AdminServiceStub:
     ReadStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]
     """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
     DeleteStrayLog: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]
+    Scrub: _grpc.UnaryUnaryMultiCallable[_admin_pb2.ScrubRequest, _admin_pb2.ScrubResponse]
+    """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+    AcceptLoss: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AcceptLossRequest, _admin_pb2.AcceptLossResponse]
+    """Gives up damaged records of which no replica has an intact copy. Call the partition's leader."""
     UnregisterBroker: _grpc.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]
     DescribeQuorum: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]
     AddVoter: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]
@@ -116,6 +120,10 @@ class AdminServiceAsyncStub(AdminServiceStub):
     ReadStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.ReadStrayLogRequest, _admin_pb2.ReadStrayLogResponse]  # type: ignore[assignment]
     """Reads and deletes stray logs of the responding node. To restore one, read it and publish its records again."""
     DeleteStrayLog: _aio.UnaryUnaryMultiCallable[_admin_pb2.DeleteStrayLogRequest, _admin_pb2.DeleteStrayLogResponse]  # type: ignore[assignment]
+    Scrub: _aio.UnaryUnaryMultiCallable[_admin_pb2.ScrubRequest, _admin_pb2.ScrubResponse]  # type: ignore[assignment]
+    """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+    AcceptLoss: _aio.UnaryUnaryMultiCallable[_admin_pb2.AcceptLossRequest, _admin_pb2.AcceptLossResponse]  # type: ignore[assignment]
+    """Gives up damaged records of which no replica has an intact copy. Call the partition's leader."""
     UnregisterBroker: _aio.UnaryUnaryMultiCallable[_admin_pb2.UnregisterBrokerRequest, _admin_pb2.UnregisterBrokerResponse]  # type: ignore[assignment]
     DescribeQuorum: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeQuorumRequest, _admin_pb2.DescribeQuorumResponse]  # type: ignore[assignment]
     AddVoter: _aio.UnaryUnaryMultiCallable[_admin_pb2.AddVoterRequest, _admin_pb2.AddVoterResponse]  # type: ignore[assignment]
@@ -277,6 +285,22 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _admin_pb2.DeleteStrayLogRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.DeleteStrayLogResponse, _abc.Awaitable[_admin_pb2.DeleteStrayLogResponse]]: ...
+
+    @_abc_1.abstractmethod
+    def Scrub(
+        self,
+        request: _admin_pb2.ScrubRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.ScrubResponse, _abc.Awaitable[_admin_pb2.ScrubResponse]]:
+        """Starts or describes a scrub of the responding node: it reads all its logs, and repairs the damage that it finds."""
+
+    @_abc_1.abstractmethod
+    def AcceptLoss(
+        self,
+        request: _admin_pb2.AcceptLossRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AcceptLossResponse, _abc.Awaitable[_admin_pb2.AcceptLossResponse]]:
+        """Gives up damaged records of which no replica has an intact copy. Call the partition's leader."""
 
     @_abc_1.abstractmethod
     def UnregisterBroker(

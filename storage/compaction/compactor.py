@@ -20,6 +20,7 @@ from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compactin
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.compaction.rewriting import Removable, Rules
 from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
+from ottla.storage.errors import READ_ERRORS, SegmentDamagedError
 from ottla.storage.log_lookup import aborted_transactions
 from ottla.storage.log_maintenance import LogMaintenance
 from ottla.storage.log_state import LogState
@@ -51,7 +52,8 @@ class Compactor:
     def __init__(self, log: LogState, maintenance: LogMaintenance) -> None:
         self.log = log
         self.maintenance = maintenance
-        self._turn = asyncio.Lock()
+        self.turn = asyncio.Lock()
+        """Held while segments are rewritten, also by a repair."""
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
@@ -59,9 +61,9 @@ class Compactor:
         """Compact the log below `end_offset` if it is worthwhile. now_ms: wall clock. Raises LogDamagedError,
         DiskFullError, LogOfflineError.
         """
-        async with self._turn:
+        async with self.turn:
             segments = _candidates(self.log, end_offset, now_ms)
-            if not segments or self.is_over:
+            if not segments or self.is_over or self.log.needs_repair:
                 return NOTHING
             run = _Run(self, segments, now_ms, removes)
             if not self.maintenance.has_noted(segments[-1]):
@@ -69,7 +71,7 @@ class Compactor:
                 await self.maintenance.checkpoint()
             try:
                 done = await run.compact()
-            except OSError as error:
+            except READ_ERRORS as error:
                 raise self.log.failed("compact", error) from error
             return self._without_reported_batches(done)
 
@@ -83,7 +85,7 @@ class Compactor:
     async def stop(self) -> None:
         """Stop permanently; on return this object uses no file of the log. It waits for a running removal."""
         self._stopped = True
-        async with self._turn:
+        async with self.turn:
             pass
 
     @property
@@ -180,6 +182,9 @@ class _Run:
 
     def _is_valid(self) -> bool:
         log = self._log
+        if log.needs_repair:
+            # Tombstones must stay for the records that a repair brings back.
+            return False
         return not self._compactor.is_over and log.cuts == self._cuts and set(self._left).issubset(log.segments)
 
     async def _run_in_background(self, steps: Steps[T]) -> T:
@@ -205,9 +210,13 @@ class _Run:
         if not self._is_valid():
             raise _Interrupted
         aborted = AbortedBatches(aborted_transactions(self._log, segment.base_offset, segment.end_offset))
-        file = self._log.files.open_again(segment)
         try:
-            yield SegmentSource(segment.path, file, segment.size, aborted, self._begun_before[segment.base_offset])
+            file = self._log.files.open_again(segment)
+        except FileNotFoundError as error:
+            raise SegmentDamagedError(f"{segment.path} was removed", segment.base_offset) from error
+        try:
+            span = segment.span(self._log.epochs.merged(()).epoch_at)
+            yield SegmentSource(segment, file, span, aborted, self._begun_before[segment.base_offset])
         finally:
             file.close()
 

@@ -8,12 +8,11 @@ from typing import NamedTuple
 from ottla.records.batch import BatchHeader, parse_header
 from ottla.records.record import UNREADABLE
 from ottla.records.transactions import AbortedBatches
-from ottla.storage.batch_scan import DamageError, scan_batches
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.compaction.rewriting import Rules, expire_marker, rewrite
 from ottla.storage.disk import DiskFile
-from ottla.storage.errors import LogDamagedError
 from ottla.storage.segment import Segment
+from ottla.storage.segment_check import Span
 from ottla.storage.work_steps import Steps
 
 PART_BYTES = 1 << 20
@@ -30,32 +29,29 @@ class SourceBatch(NamedTuple):
 
 
 class SegmentSource(NamedTuple):
-    """The first `size` bytes of a closed segment, read through a separate file handle.
+    """A closed segment, read through a separate file handle.
 
     begun_before: the producers that have records of an unfinished transaction in earlier segments.
     """
 
-    path: str
+    segment: Segment
     file: DiskFile
-    size: int
+    span: Span
     aborted: AbortedBatches
     begun_before: frozenset[int]
 
     def batches(self) -> Iterator[SourceBatch]:
-        """Yield the batches, with checked CRCs. Raises LogDamagedError, OSError."""
+        """Yield the batches, which are checked. Raises LogDamagedError, OSError."""
         begun = set(self.begun_before)
-        try:
-            for position, header in scan_batches(self.file.read, 0, self.size, verify=True):
-                is_obsolete = False
-                if header.is_marker:
-                    is_obsolete = header.producer_id not in begun
-                    begun.discard(header.producer_id)
-                elif header.is_transactional and header.records_count:
-                    is_obsolete = header in self.aborted
-                    begun.add(header.producer_id)
-                yield SourceBatch(position, header, bytes(self.file.read(position, header.size)), is_obsolete)
-        except DamageError as error:
-            raise LogDamagedError(f"{self.path} is damaged: {error}; it is not compacted") from error
+        for position, header, data in self.segment.only_intact(self.segment.check(self.file.read, self.span)):
+            is_obsolete = False
+            if header.is_marker:
+                is_obsolete = header.producer_id not in begun
+                begun.discard(header.producer_id)
+            elif header.is_transactional and header.records_count:
+                is_obsolete = header in self.aborted
+                begun.add(header.producer_id)
+            yield SourceBatch(position, header, bytes(data), is_obsolete)
 
 
 def note_keys(source: SegmentSource, latest: LatestOffsets, unreadable: dict[int, str]) -> Steps[bool]:
@@ -85,7 +81,7 @@ def unchanged_bytes(source: SegmentSource, rules: Rules) -> Steps[int]:
         if (yield from _rewritten(batch, rules)) is not batch.data:
             return batch.position
         yield
-    return source.size
+    return source.span.stop
 
 
 class Copying:

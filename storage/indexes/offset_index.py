@@ -2,16 +2,20 @@
 position 4).
 
 It is kept in memory and written when the segment is closed; if it is lost or damaged, it is rebuilt from the segment.
+
+In a segment with gaps it also has an entry for the first batch and for each batch after a gap. So it determines all
+base offsets, which the CRC of a batch does not cover. Release 0.1.0 reads such an index, and writes one without them.
 """
 
 import sys
 from array import array
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from itertools import pairwise
 
 from ottla.storage.errors import UnreadableFileError
 
 ENTRY_BYTES = 8
+RELATIVE_OFFSET_MAX = 2**31 - 1
 
 
 class OffsetIndex:
@@ -45,6 +49,28 @@ class OffsetIndex:
         if not index:
             return self.base_offset, 0
         return self._offsets[index - 1] + self.base_offset, self._positions[index - 1]
+
+    @property
+    def knows_gaps(self) -> bool:
+        """Whether each batch after a gap has an entry. An entry for the first batch says so."""
+        return bool(self._positions) and not self._positions[0]
+
+    def higher(self, offset: int) -> tuple[int, int] | None:
+        """Return (offset, position) of the first indexed batch that begins after `offset`."""
+        index = bisect_right(self._offsets, offset - self.base_offset)
+        return self.entry(index) if index < len(self) else None
+
+    def offset_at(self, position: int, default: int) -> int:
+        """Return the base offset of the batch at `position`, or `default` if it has no entry."""
+        index = bisect_left(self._positions, position)
+        return self.entry(index)[0] if index < len(self) and self._positions[index] == position else default
+
+    def offsets_from(self, position: int, length: int, max_entries: int) -> dict[int, int]:
+        """Return the first entries within `length` bytes from `position` on: distance from there -> offset."""
+        first = bisect_left(self._positions, position)
+        entries = slice(first, min(first + max_entries, bisect_left(self._positions, position + length)))
+        pairs = zip(self._positions[entries], self._offsets[entries], strict=True)
+        return {at - position: relative + self.base_offset for at, relative in pairs}
 
     def truncate(self, offset: int) -> None:
         """Remove the entries of batches that begin at or after `offset`."""

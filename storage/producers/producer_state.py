@@ -93,7 +93,7 @@ def _is_before(sequence: int, other: int) -> bool:
 class ProducerStates:
     """All producers of one partition."""
 
-    __slots__ = ("_entries", "_rejected_producers", "_requests", "transactions")
+    __slots__ = ("_entries", "_rejected_producers", "_requests", "skipped", "transactions")
 
     def __init__(self) -> None:
         self._entries: dict[int, ProducerEntry] = {}
@@ -102,6 +102,8 @@ class ProducerStates:
         self._requests = RequestTable()
         self.transactions = OpenTransactions()
         """The producer of an open transaction always has an entry."""
+        self.skipped: list[range] = []
+        """The damaged offsets that a replay has left out. They are not part of a snapshot."""
 
     def __len__(self) -> int:
         return len(self._entries) + len(self._requests)

@@ -17,6 +17,7 @@ tests:
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "0x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x30"}
       - {series: 'ottla_stray_logs{instance="a"}', values: "0x30"}
+      - {series: 'ottla_damaged_replicas{instance="a"}', values: "0x30"}
       - {series: 'ottla_backup_age_seconds{instance="a"}', values: "800x30"}
       - {series: 'ottla_backup_age_seconds{instance="b"}', values: "9000x30"}
       - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
@@ -51,6 +52,7 @@ tests:
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{instance="a"}', values: "1x30"}
       - {series: 'kafka_controller_controllerstats_uncleanleaderelections_total{instance="a"}', values: "4x25 5x5"}
       - {series: 'ottla_stray_logs{instance="a"}', values: "2x30"}
+      - {series: 'ottla_damaged_replicas{instance="a"}', values: "2x30"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "5x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "-90x30"}
@@ -87,6 +89,7 @@ tests:
           - {labels: '{alertname="OttlaLogLost"}', value: 1}
           - {labels: '{alertname="OttlaUncleanElection"}', value: 1}
           - {labels: '{alertname="OttlaStrayLogs"}', value: 1}
+          - {labels: '{alertname="OttlaReplicaIsDamaged"}', value: 1}
           - {labels: '{alertname="OttlaDiskFillsUp"}', value: 1}
           - {labels: '{alertname="OttlaBrokerIsDegraded"}', value: 1}
           - {labels: '{alertname="OttlaClockIsWrong"}', value: 1}

@@ -132,20 +132,20 @@ def test_only_magic_2_is_supported() -> None:
 def test_whole_batches_stops_before_the_high_watermark() -> None:
     data = batch(b"a", b"b") + batch(b"c", base_offset=2)
     first = parse_header(data).size
-    walk = whole_batches(data, end_offset=2, expected=0, epochs=(0, 0))
+    walk = whole_batches(data, end_offset=2, expected=0, epoch_span=lambda _: (-1, 99))
     assert walk == (first, 2, False)
-    assert whole_batches(data, end_offset=1, expected=0, epochs=(0, 0)) == (0, -1, False)
+    assert whole_batches(data, end_offset=1, expected=0, epoch_span=lambda _: (-1, 99)) == (0, -1, False)
 
 
 def test_whole_batches_detects_a_wrong_offset_or_epoch() -> None:
     """The checksum covers neither, so they are compared with the values that the log expects."""
     data = bytearray(batch(b"a", leader_epoch=3) + batch(b"b", base_offset=1, leader_epoch=3))
     first = parse_header(data).size
-    assert whole_batches(data, end_offset=9, expected=0, epochs=(3, 3)) == (len(data), 2, False)
+    assert whole_batches(data, end_offset=9, expected=0, epoch_span=lambda _: (3, 99)) == (len(data), 2, False)
     for position in (first + 7, first + 15):
         lying = bytearray(data)
         lying[position] ^= 4
-        assert whole_batches(lying, end_offset=9, expected=0, epochs=(3, 3)) == (first, 1, True)
+        assert whole_batches(lying, end_offset=9, expected=0, epoch_span=lambda _: (3, 99)) == (first, 1, True)
 
 
 def test_attributes_use_kafkas_bits() -> None:

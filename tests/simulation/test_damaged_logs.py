@@ -1,80 +1,276 @@
-"""A partition stays available if its next leader's log is unreadable."""
+"""Damaged replicas are found and repaired without an operator, as long as any replica has an intact copy."""
 
 import asyncio
+import errno
 
 import pytest
 
-from ottla.cluster.replication.damaged_replicas import AGAIN_S
-from ottla.cluster.services.produce import ACKS_ALL
+from ottla.client.admin import Admin
+from ottla.client.cluster_check import check_cluster
+from ottla.client.errors import BrokerError
+from ottla.client.repair import find_damage, scrub_cluster
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.repair.repairs import HAND_OVER_AGAIN_S
 from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimNode, until
+from ottla.lab.sim_cluster import until
+from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
 from tests.seeds import seeds
-from tests.simulation.brokers import TOPIC, leader_id
-from tests.simulation.one_partition import leading, produce, start
-from tests.storage.batches import state_of
+from tests.simulation.brokers import TOPIC, connect_clients
+from tests.simulation.object_storage.backed_up import LIMIT_S
+from tests.simulation.one_partition import start
+from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.storage.batches import batches_of, values_of
+
+NODES = (1, 2, 3)
+SMALL = {"segment.bytes": "400"}
+RECORDS = {offset: str(offset) for offset in range(30)}
 
 
-def damage(node: SimNode, position: int = 80) -> None:
-    """Flip a bit in the first batch of the node's log; the later batches stay intact."""
-    (path,) = (each for each in node.disk.files() if each.startswith(f"{TOPIC}-0/") and ".log" in each)
-    node.disk.flip_bit(path, position)
+def broker_of(cluster: ReplicatedTopic, node_id: int) -> Broker:
+    broker = cluster.node(node_id).broker
+    assert broker is not None
+    return broker
 
 
-@pytest.mark.parametrize("seed", seeds(9))
-def test_a_broker_with_an_unreadable_log_gives_up_leadership(seed: int) -> None:
-    """All nodes lose power, and the damaged one restarts before those with intact logs."""
+def flip(cluster: ReplicatedTopic, node_id: int, number: int, byte: int = 65, *, segment: int = 0) -> None:
+    """Flip a bit in a batch, given by its place in a segment."""
+    disk, path = cluster.node(node_id).disk, cluster.segment_paths(node_id)[segment]
+    disk.flip_bit(path, [position for position, _ in iter_headers(disk.files()[path])][number] + byte, 6)
 
+
+async def until_equal(cluster: ReplicatedTopic, nodes: tuple[int, ...] = NODES) -> None:
+    def is_intact() -> bool:
+        brokers = [broker_of(cluster, node_id) for node_id in nodes]
+        return not any(broker.repairs.has_damage() or broker.repairs.unreadable_logs() for broker in brokers)
+
+    await cluster.until_in_sync()
+    await until(is_intact, LIMIT_S, "the repairs")
+    await cluster.until_in_sync()
+    first, *others = (values_of(cluster.replica_on(node_id).log) for node_id in nodes)
+    assert all(values == first for values in others)
+
+
+@pytest.mark.parametrize("segment_bytes", ["400", "100000"])
+def test_a_scrub_repairs_three_replicas_that_are_damaged_in_one_segment(segment_bytes: str) -> None:
     async def run() -> None:
-        cluster = await start(seed)
-        for _ in range(9):
-            await produce(await leading(cluster), ACKS_ALL, 5.0)
-        end = (await leading(cluster)).partitions.serve(TOPIC, 0).log.log_end_offset
-        damaged = cluster.node(leader_id(cluster) or 0)
-        others = [each for each in cluster.nodes if each is not damaged]
-        for node in cluster.nodes:
-            await node.cut_power()
-        damage(damaged)
-        damaged.start()
-        others[0].start()
-        await asyncio.sleep(seed % 9)
-        others[1].start()
-        readers = {each.node_id for each in others}
-
-        def serves() -> bool:
-            led = (each for broker in cluster.brokers() for each in broker.replicas.led())
-            return any(set(each.leader().isr) == readers for each in led)
-
-        await until(serves, 30.0, "a leader, and a follower, that can read")
-        await produce(await leading(cluster), ACKS_ALL, 5.0)
-        assert damaged.broker is not None
-        (error,) = damaged.broker.directory.failed.values()
-        assert isinstance(error, LogDamagedError)
-        log = (await leading(cluster)).partitions.serve(TOPIC, 0).log
-        assert log.log_end_offset == end + 1, "nothing that was acknowledged is lost"
-        await cluster.stop()
+        async with replicated_topic(NODES, {"segment.bytes": segment_bytes}) as cluster:
+            await cluster.fill(range(30))
+            await cluster.until_in_sync()
+            for node_id, byte in zip(NODES, (65, 7, 15), strict=True):
+                flip(cluster, node_id, node_id, byte)
+            async with Admin(connect_clients(cluster)) as admin:
+                await scrub_cluster(admin)
+                assert (await find_damage(admin, LIMIT_S)).problems() == []
+            await until_equal(cluster)
+            assert [broker_of(cluster, node_id).repairs.repaired_segments for node_id in NODES] == [1, 1, 1]
+            assert await cluster.read() == RECORDS
 
     simulate(run())
 
 
-def test_a_leader_that_reads_damaged_records_hands_over_and_keeps_replicating() -> None:
+FAULTS = [
+    "a batch",
+    "the last batch",
+    "the last epoch",
+    "the first segment",
+    "a middle segment",
+    "all segments",
+    "log.checkpoint",
+    "partition.meta",
+    "no log.checkpoint",
+    "no partition.meta",
+]
+
+
+@pytest.mark.parametrize("fault", FAULTS)
+@pytest.mark.parametrize("seed", seeds(3))
+def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, seed: int) -> None:
     async def run() -> None:
-        cluster = await start(0)
-        await produce(await leading(cluster), ACKS_ALL, 5.0)
-        broker = await leading(cluster)
-        partition = broker.partitions.serve(TOPIC, 0)
-        # A node does not check the CRC of bytes again that it has just written, but it checks their offset.
-        damage(cluster.node(broker.node_id), position=0)
-        with pytest.raises(LogDamagedError):
-            partition.read(0, 1000, end_offset=partition.high_watermark)
-        await until(lambda: leader_id(cluster) not in (None, broker.node_id), 5.0, "another leader")
-        successor = (await leading(cluster)).partitions.serve(TOPIC, 0)
-        assert successor.read(0, 1000, end_offset=successor.log.log_end_offset).batches
-        await until(lambda: len(successor.leader().isr) == 3, 10.0, "all replicas in sync")
-        epoch = successor.leader_epoch
-        await asyncio.sleep(3 * AGAIN_S)
-        assert successor.leader_epoch == epoch, "the damaged replica got the leadership back"
-        await cluster.stop()
+        async with replicated_topic(NODES, SMALL, seed=seed) as cluster:
+            await cluster.fill(range(24))
+            await cluster.delete_before(10)
+            await asyncio.sleep(1)
+            await cluster.fill(range(24, 30))
+            for node in cluster.nodes:
+                await node.cut_power()
+            disk, paths = cluster.node(1).disk, cluster.segment_paths(1)
+            if fault == "a batch":
+                flip(cluster, 1, 0, segment=-1)
+            elif fault.startswith("the last"):
+                flip(cluster, 1, -1, 65 if fault == "the last batch" else 14, segment=-1)
+            elif "segment" in fault:
+                for path in {"the first segment": paths[:1], "a middle segment": paths[-2:-1]}.get(fault, paths):
+                    await disk.remove(path)
+            elif fault.startswith("no "):
+                await disk.remove(f"{TOPIC}-0/{fault[3:]}")
+            else:
+                disk.flip_bit(f"{TOPIC}-0/{fault}", 20)
+            for node in cluster.nodes:
+                node.start()
+            await cluster.until_in_sync()
+            broker_of(cluster, 1).scrub.start_now()
+            await asyncio.sleep(5)
+            await until_equal(cluster)
+            await cluster.move_to(*NODES)
+            assert await cluster.read() == {offset: str(offset) for offset in range(10, 30)}
+            assert not any(cluster.folders(node_id, "-stray") for node_id in NODES)
+
+    simulate(run())
+
+
+def test_a_new_replica_catches_up_after_the_repair_of_its_leader() -> None:
+    async def run() -> None:
+        async with replicated_topic((1, 2), SMALL) as cluster:
+            await cluster.fill(range(30))
+            flip(cluster, 1, 2)
+            await cluster.move_to(*NODES)
+            await until_equal(cluster)
+
+    simulate(run())
+
+
+def test_a_leader_that_cannot_read_hands_over_and_leads_again_when_it_can() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES, SMALL) as cluster:
+            rebalance = {"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": "2"}
+            await cluster.configure(rebalance, topic=None)
+            await cluster.fill(range(30))
+            cluster.node(1).disk.fail_reads = errno.EIO
+            assert await cluster.read() == RECORDS
+            await cluster.until_in_sync()
+            epoch = cluster.registration.leader_epoch
+            await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
+            assert (cluster.registration.leader, cluster.registration.leader_epoch) == (2, epoch)
+            cluster.node(1).disk.fail_reads = 0
+            await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the preferred leader")
+            await until_equal(cluster)
+
+    simulate(run())
+
+
+def test_a_coordinator_loads_its_log_after_the_repair() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES) as cluster:
+            for offset in range(5):
+                await cluster.commit_offset(offset)
+            registration = cluster.broker.image.partition("__consumer_offsets", 0)
+            assert registration is not None
+            for node_id in set(NODES) - {registration.leader}:
+                disk = cluster.node(node_id).disk
+                (path,) = (path for path in disk.files() if path.startswith("__consumer_offsets") and ".log" in path)
+                disk.flip_bit(path, list(iter_headers(disk.files()[path]))[node_id][0] + 4)
+            await cluster.node(registration.leader).leave()
+            assert await cluster.offset() == 4
+
+    simulate(run())
+
+
+def test_records_without_an_intact_copy_fail_the_check_until_their_loss_is_accepted() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES, SMALL) as cluster:
+            await cluster.fill(range(30))
+            await cluster.until_in_sync()
+            for node_id in NODES:
+                flip(cluster, node_id, 1)
+            flip(cluster, 1, 2)
+            bootstrap = connect_clients(cluster)
+            async with Admin(bootstrap) as admin:
+                await scrub_cluster(admin)
+                await find_damage(admin, 5)
+                for node in cluster.nodes:
+                    await node.cut_power()
+                for node in cluster.nodes:
+                    node.start()
+                await cluster.until_in_sync()
+                epoch = cluster.registration.leader_epoch
+                await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
+                assert cluster.registration.leader_epoch == epoch
+                (problem,) = (await check_cluster(bootstrap)).problems
+                assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 2-3`" in problem
+                with pytest.raises(LogDamagedError, match="no replica has these records"):
+                    await cluster.fetch_once(2)
+                with pytest.raises(BrokerError, match="not a damaged range"):
+                    await admin.accept_loss(TOPIC, 0, 2, 5)
+
+                follower = cluster.node(max(set(NODES) - {cluster.registration.leader}))
+                await follower.leave()
+                with pytest.raises(BrokerError, match=f"node {follower.node_id} does not answer"):
+                    await admin.accept_loss(TOPIC, 0, 2, 3)
+                follower.start()
+                await cluster.until_in_sync()
+                await admin.accept_loss(TOPIC, 0, 2, 3)
+            await until_equal(cluster)
+            assert (await check_cluster(bootstrap, LIMIT_S)).problems == []
+            assert await cluster.read() == {offset: value for offset, value in RECORDS.items() if offset not in (2, 3)}
+            assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(3).log)
+
+    simulate(run())
+
+
+def test_a_replica_that_was_down_has_the_only_intact_copy() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES, SMALL) as cluster:
+            await cluster.fill(range(30))
+            await cluster.until_in_sync()
+            await cluster.node(3).leave()
+            for node_id in (1, 2):
+                flip(cluster, node_id, 1)
+            async with Admin(connect_clients(cluster)) as admin:
+                await scrub_cluster(admin)
+                problems = (await find_damage(admin, 2)).problems()
+            assert "at offsets 2 to 3, and is not repaired yet: node 3 does not answer" in problems[0]
+            cluster.node(3).start()
+            await until_equal(cluster)
+            assert await cluster.read() == RECORDS
+
+    simulate(run())
+
+
+def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> None:
+    async def run() -> None:
+        configs = SMALL | {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
+        async with replicated_topic(NODES, configs) as cluster:
+            for node_id in (1, 2):
+                # Only node 3 compacts.
+                broker_of(cluster, node_id).housekeeping.compact = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
+            for number in range(30):
+                await cluster.write(None if number == 7 else number, key="deleted" if number in (1, 7) else str(number))
+                await asyncio.sleep(0.1)
+            assert cluster.replica_on(3).log.purged_offset > 7
+            await cluster.node(3).leave()
+            flip(cluster, 3, 1)
+            cluster.node(3).start()
+            await cluster.until_in_sync()
+            broker_of(cluster, 3).scrub.start_now()
+            await until(lambda: bool(cluster.folders(3, "-replaced")), LIMIT_S, "a new copy")
+            await cluster.until_in_sync()
+            await cluster.move_to(3, 1, 2)
+            latest = {record.key: record.value for record in await cluster.records()}
+            assert latest.pop(b"deleted", None) is None
+            assert len(latest) == 28
+
+    simulate(run())
+
+
+def test_a_scrub_begins_by_itself_keeps_its_rate_and_continues_after_a_restart() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES, {"segment.bytes": "70000"}) as cluster:
+            for _ in range(60):
+                await cluster.write("x" * 66_000)
+            flip(cluster, 2, 0, segment=-2)
+            await cluster.configure({"log.scrub.interval.ms": "50000", "log.scrub.max.bytes.per.second": "66000"}, None)
+            await until(lambda: broker_of(cluster, 2).scrub.is_running, 120, "a scrub")
+            await asyncio.sleep(40)
+            assert 39 <= broker_of(cluster, 2).scrub.read_bytes // 66_000 <= 41
+            await cluster.node(2).kill()
+            cluster.node(2).start()
+            await cluster.until_in_sync()
+            broker = broker_of(cluster, 2)
+            await until(lambda: broker.scrub.position.completed_ms > 0, 60, "the end of the scrub")
+            assert broker.scrub.read_bytes // 66_000 <= 30
+            await until_equal(cluster)
+            assert broker.repairs.repaired_segments == 1
 
     simulate(run())
 
@@ -88,24 +284,6 @@ def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
         node.start()
         await until(lambda: not node.alive, 5.0, "the node to end")
         assert "quorum-state was removed" in node.take_outcome()
-        await cluster.stop()
-
-    simulate(run())
-
-
-def test_a_leader_stays_when_its_damaged_records_were_deleted() -> None:
-    async def run() -> None:
-        cluster = await start(0)
-        await produce(await leading(cluster), ACKS_ALL, 5.0)
-        broker = await leading(cluster)
-        partition = broker.partitions.serve(TOPIC, 0)
-        damage(cluster.node(broker.node_id), position=0)
-        with pytest.raises(LogDamagedError):
-            partition.read(0, 1000, end_offset=partition.high_watermark)
-        state_of(partition.log).advance_local_start(partition.high_watermark)
-        epoch = partition.leader_epoch
-        await asyncio.sleep(2 * AGAIN_S)
-        assert (leader_id(cluster), partition.leader_epoch) == (broker.node_id, epoch)
         await cluster.stop()
 
     simulate(run())

@@ -15,7 +15,7 @@ from ottla.lab.loop import simulate
 from ottla.records.stream import end_offset
 from ottla.storage import real_disk
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
-from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError
+from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.seeds import seeds
@@ -102,8 +102,9 @@ def test_damage_and_errors_of_a_thread_reach_the_reader() -> None:
         with pytest.raises(LogDamagedError):
             await read_without_blocking(partial(read, log, 0))
         disk.fail_reads = errno.EIO
-        with pytest.raises(LogOfflineError):
+        with pytest.raises(LogDamagedError, match="cannot read"):
             await read_without_blocking(partial(read, log, 10))
+        assert log.offline is None
 
     simulate(run())
 

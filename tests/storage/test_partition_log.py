@@ -5,10 +5,8 @@ from collections.abc import Iterator
 
 import msgspec
 import pytest
-from crc32c import crc32c
 
 from ottla.lab.disk import SimDisk
-from ottla.records import batch as record_batch
 from ottla.records.batch import HEADER_BYTES, iter_headers, parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
@@ -45,35 +43,6 @@ def fill(log: PartitionLog, count: int, *, epoch: int = 0, step_ms: int = 10) ->
     for number in range(count):
         data = batch(b"a", b"b", timestamp_ms=NOW_MS + number * step_ms)
         log.append_as_leader(data, epoch, NOW_MS + number * step_ms)
-
-
-def test_a_process_computes_each_checksum_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Checksums took a sixth of the CPU time of a consumer. Bytes of an earlier process are verified on their
-    first read.
-    """
-    sums = list[int]()
-
-    def counted(data: memoryview, before: int = 0) -> int:
-        sums.append(len(data))
-        return crc32c(data, before)
-
-    monkeypatch.setattr(record_batch, "crc32c", counted)
-    disk = SimDisk(random.Random(1))
-    log = PartitionLog.create(disk, "t-0", LogConfig())
-    for number in range(10):
-        log.append_as_leader(batch(b"%d" % number), 0, NOW_MS)
-    run(log.close_log())
-    for process in range(2):
-        sums.clear()
-        log = PartitionLog.open(disk, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
-        log.append_as_leader(batch(b"more"), 0, NOW_MS)
-        found, seen = list[int](), len(sums)
-        for start in (4, 0, 7, 0):
-            for offset in range(start, 11 + process):
-                log.read(offset, 1, end_offset=11 + process)
-            found.append(len(sums) - seen)
-        assert found == [6 + process, 10 + process, 10 + process, 10 + process]
-        run(log.close_log())
 
 
 def test_offsets_are_assigned_once_and_in_order(log: PartitionLog) -> None:

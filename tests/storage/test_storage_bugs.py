@@ -352,12 +352,15 @@ def test_s5_the_flushed_offset_never_exceeds_the_synced_records() -> None:
 
 def test_s6_an_unreadable_log_is_left_unchanged() -> None:
     """NATS #7556, #4410: a log is not deleted because its metadata file is damaged."""
-    for name in ("log.checkpoint", "partition.meta"):
+    name = "partition.meta"
+    for is_removed in (False, True):
         disk = SimDisk(random.Random(0))
         log = run(with_log(disk, 5))
         run(log.checkpoint())
         disk.kill()
         disk.flip_bit(f"orders-0/{name}", 20)
+        if is_removed:
+            run(disk.remove(f"orders-0/{name}"))
         before = disk.files()
         directory = run(opened(disk))
         assert list(directory.failed) == ["orders-0"]

@@ -77,6 +77,7 @@ class NodeVitals(Struct, frozen=True, kw_only=True):
     certificates_invalid: bool = False
     lost_logs: int = 0
     stray_logs: int = 0
+    damaged_replicas: int = 0
 
 
 class NodeState(Struct, frozen=True):

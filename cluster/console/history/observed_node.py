@@ -11,6 +11,7 @@ from ottla.cluster.failover.readiness import Readiness
 from ottla.cluster.groups.coordinators import Coordinators
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.object_storage.service import ObjectStorageService
+from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
@@ -54,6 +55,7 @@ class ObservedNode(NamedTuple):
     lease: BrokerLease
     readiness: Readiness
     replicas: ReplicaManager
+    repairs: Repairs
     follower: MetadataFollower
     coordinators: Coordinators
     reporter: Reporter

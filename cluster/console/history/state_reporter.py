@@ -133,6 +133,7 @@ class StateReporter:
             certificates_invalid=any(each.is_outdated for each in node.counters.tls.values()),
             lost_logs=lost_logs,
             stray_logs=len(await node.replicas.stray_logs.all()),
+            damaged_replicas=node.repairs.count_damaged_replicas(),
         )
 
     def _disk_bytes(self) -> tuple[int, int]:

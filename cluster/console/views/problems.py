@@ -152,6 +152,12 @@ def node_problems(node_id: int, status: NodeVitals, now_ms: int) -> Iterator[Pro
     if status.lost_logs:
         advice = f"Its log names the disk error. `ottla topics reassign --move-off {node_id}` moves its replicas."
         yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
+    if status.damaged_replicas:
+        text = f"{node} has {_count(status.damaged_replicas, 'damaged replica')}."
+        advice = (
+            "The node repairs them from other replicas. `ottla cluster check` names the offsets and what is missing."
+        )
+        yield Problem("critical", text, advice, page)
     if status.stray_logs:
         text = f"{node} has {_count(status.stray_logs, 'stray log')}."
         advice = "The topics lack these records, which may have been acknowledged. `ottla stray-logs list` shows them."

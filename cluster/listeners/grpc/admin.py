@@ -1,5 +1,7 @@
 """AdminService of ottla.v1: translates between protobuf and the services, which contain the logic."""
 
+from itertools import islice
+
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.listeners.grpc import metadata as grpc_metadata
 from ottla.cluster.listeners.grpc.backups import BackupServices, GrpcBackups
@@ -7,6 +9,7 @@ from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import abort, of_refusal, or_abort, to_proto
 from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.membership.quorum_service import QuorumService
+from ottla.cluster.repair.repairs import DamageReport
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.acls import AclService
@@ -23,6 +26,8 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.storage.stray_logs import StrayLog
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1 import common_pb2
+
+DAMAGED_RANGES_MAX = 1000
 
 
 class GrpcAdmin(GrpcBackups):
@@ -191,7 +196,29 @@ class GrpcAdmin(GrpcBackups):
             usable_bytes=self._log_dir.usable_bytes,
             replicas=await map_in_pieces(found, describe),
             stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
+            damaged_ranges=map(_damaged_range, islice(self._log_dir.repairs.reports(), DAMAGED_RANGES_MAX)),
+            unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
         )
+
+    async def Scrub(self, request: pb.ScrubRequest, _context: Context) -> pb.ScrubResponse:
+        """Start a scrub of this node's logs, or describe it."""
+        scrub = self._log_dir.scrub
+        if request.start:
+            scrub.start_now()
+        return pb.ScrubResponse(
+            running=scrub.is_running,
+            read_bytes=scrub.read_bytes,
+            remaining_bytes=scrub.remaining_bytes,
+            skipped_logs=scrub.position.skipped_logs,
+        )
+
+    async def AcceptLoss(self, request: pb.AcceptLossRequest, context: Context) -> pb.AcceptLossResponse:
+        """Give up damaged records of which no replica has an intact copy."""
+        offsets = range(request.first_offset, request.last_offset + 1)
+        await or_abort(
+            self._log_dir.accept_loss(self._caller(context), request.topic, request.partition, offsets), context
+        )
+        return pb.AcceptLossResponse()
 
     async def ReadStrayLog(self, request: pb.ReadStrayLogRequest, context: Context) -> pb.ReadStrayLogResponse:
         """Return record batches of a stray log."""
@@ -324,6 +351,17 @@ def _replica_log(found: Partition, obstacle: str) -> pb.ReplicaLog:
         remote_bytes=found.remote.size_bytes,
         uploaded_offset=found.uploaded_offset,
         obstacle=obstacle,
+    )
+
+
+def _damaged_range(report: DamageReport) -> pb.DamagedRange:
+    return pb.DamagedRange(
+        topic=report.partition.topic,
+        partition=report.partition.identity.partition,
+        first_offset=report.offsets.start,
+        last_offset=report.offsets.stop - 1,
+        lost=report.is_lost,
+        obstacle=report.obstacle,
     )
 
 

@@ -84,7 +84,7 @@ class EarlierAppends:
                 if header.producer_id in wanted:
                     found.add(header.producer_id)
                     last = header.base_offset
-            offset = read.next_offset
+            offset = read.next_offset if read.batches else end
             await yield_to_loop()
             partition.leader_in(epoch)
         if last >= partition.high_watermark:

@@ -164,6 +164,8 @@ REQUIRED: Mapping[str, Requirement] = {
     "DescribeLogDirs": _DESCRIBE_CLUSTER,
     "ReadStrayLog": _ALTER_CLUSTER,
     "DeleteStrayLog": _ALTER_CLUSTER,
+    "Scrub": _ALTER_CLUSTER,
+    "AcceptLoss": _ALTER_CLUSTER,
     "DescribeBackup": _DESCRIBE_CLUSTER._replace(note="To see URLs and problems, the client needs cluster ALTER."),
     "ListRestorePoints": _ALTER_CLUSTER,
     "CreateRestorePoint": _ALTER_CLUSTER,

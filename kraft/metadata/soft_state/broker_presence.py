@@ -15,8 +15,12 @@ class BrokerPresence:
         self._damaged: set[int] = set()
 
     def note_damage(self, node_id: int) -> None:
-        """Keep leadership from returning to a broker that cannot read a log, until it has been away."""
+        """Keep leadership from returning to a broker that cannot read a log, until it is repaired or has been away."""
         self._damaged.add(node_id)
+
+    def note_intact(self, node_id: int) -> None:
+        """Let leadership return to a broker that has no damage."""
+        self._damaged.discard(node_id)
 
     def note(self, old: MetadataImage, new: MetadataImage, now_ms: int) -> None:
         """Update the presence of brokers after a change of the image."""

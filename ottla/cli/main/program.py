@@ -28,6 +28,7 @@ from ottla.cli import (
     records,
     recover,
     remove_member,
+    repair,
     reset_offsets,
     server,
     stray_logs,
@@ -105,6 +106,8 @@ topics.app.command()(trim.trim)
 groups.app.command()(remove_member.remove_member)
 cluster.cluster_app.command("configs")(configs.broker_configs)
 cluster.cluster_app.command()(check.check)
+cluster.cluster_app.command()(repair.scrub)
+cluster.cluster_app.command()(repair.accept_loss)
 cluster.cluster_app.command()(rebalance.rebalance)
 cluster.cluster_app.command()(console.report)
 cluster.cluster_app.command()(unregister.unregister)

@@ -121,6 +121,10 @@ COMMANDS = {
     "ottla dead-letters list {}": Recommended("ottla dead-letters list billing"),
     "ottla dead-letters redrive {} {}": Recommended("ottla dead-letters redrive billing 12", OPERATIONS),
     "ottla dead-letters edit {} {}": Recommended("ottla dead-letters edit billing 12"),
+    "ottla cluster accept-loss {} --partition {} --offsets {}-{}": Recommended(
+        "ottla cluster accept-loss payments --partition 0 --offsets 4-4",
+        "tests/ottla/cli/test_repair.py::test_a_scrub_repairs_what_it_can_and_names_the_command_for_the_rest",
+    ),
     # Stray logs.
     "ottla stray-logs list": Recommended("ottla stray-logs list", OPERATIONS),
     "ottla stray-logs restore {}": Recommended("ottla stray-logs restore orders", OPERATIONS),

@@ -109,6 +109,7 @@ class KafkaOffsets:
             partition = self._partition(caller, "OffsetForLeaderEpoch", topic, wanted.partition)
             partition.leader()
             partition.check_epoch(wanted.current_leader_epoch)
+            partition.log.require_complete()
         except OttlaError as error:
             return EpochEndOffset(partition=wanted.partition, error_code=error.code)
         found = partition.log.end_offset_for_epoch(wanted.leader_epoch)

@@ -1,0 +1,260 @@
+"""Repairs the damaged replicas of this node, one at a time. A leader whose repair takes long hands over meanwhile.
+
+A damaged replica stays in the ISR, because it still protects all other records. Records for which no replica has an
+intact copy stay damaged until an operator accepts their loss.
+"""
+
+import asyncio
+import logging
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from ottla.cluster.failover.metadata_follower import MetadataFollower
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.peers.rpc import PeerRpc
+from ottla.cluster.repair.copy_rules import Verdict
+from ottla.cluster.repair.replica_copies import CopySearch, ReplicaCopies
+from ottla.cluster.replication.disk_guard import RESERVE_BYTES
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition_state import FollowerState, LeaderState
+from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata_cache import Metadata
+from ottla.node_log import get_logger
+from ottla.storage.errors import UnusableCopyError
+from ottla.storage.log_directory import LogDirectory
+
+log = get_logger("repair")
+
+POLL_S = 0.25
+PAUSE_MAX_S = 10.0
+PAUSE_PER_ATTEMPT = 4
+"""After an attempt that has not ended the damage, the next one waits at least this many times as long as it took."""
+HAND_OVER_AFTER_S = 1.0
+"""A small segment is repaired sooner."""
+HAND_OVER_AGAIN_S = 10.0
+REPLACE_AGAIN_S = 2.0
+
+
+class DamageReport(NamedTuple):
+    """Offsets that a replica on this node cannot read."""
+
+    partition: Partition
+    offsets: range
+    is_lost: bool
+    """This node leads, and no replica has an intact copy."""
+    obstacle: str
+    """Why they are not repaired yet; "" if no attempt has failed."""
+
+
+class _Repair(Struct):
+    """The repair of one replica. Times are those of the event loop."""
+
+    due_s: float
+    hand_over_s: float
+    pause_s: float = POLL_S
+    error: str = ""
+    """Of the last attempt."""
+    obstacles: dict[range, dict[int, Verdict]] = field(default_factory=dict)
+    """For each range that the last attempt left, the nodes that may have a copy."""
+
+
+class Repairs:
+    """Owns the repairs of one node."""
+
+    def __init__(
+        self,
+        replicas: ReplicaManager,
+        directory: LogDirectory,
+        follower: MetadataFollower,
+        metadata: Metadata,
+        rpc: PeerRpc,
+    ) -> None:
+        self._replicas = replicas
+        self._directory = directory
+        self._follower = follower
+        self._metadata = metadata
+        self._copies = ReplicaCopies(replicas, metadata, rpc)
+        self._repairs: dict[Partition, _Repair] = {}
+        self._has_repairs = asyncio.Event()
+        self._turn = asyncio.Lock()
+        self._lines = RateLimitedLogger(log, LASTING_S)
+        self.repaired_segments = 0
+        replicas.on_damage.add(self._add_repair)
+
+    def has_damage(self) -> bool:
+        """Return whether a replica on this node waits for its repair."""
+        return bool(self._repairs)
+
+    def reports(self) -> Iterator[DamageReport]:
+        """Yield the known damage of the open logs."""
+        for partition, repair in list(self._repairs.items()):
+            if not self._is_here(partition) or not partition.log.is_damaged:
+                continue
+            # Without a damaged range, only the producer states are still being rebuilt.
+            for offsets in partition.log.repair.damaged_offsets() or [range(0)]:
+                obstacles = repair.obstacles.get(offsets)
+                is_lost = obstacles == {} and isinstance(partition.role, LeaderState)
+                obstacle = "no replica has an intact copy" if obstacles == {} else _described(obstacles or {})
+                yield DamageReport(partition, offsets, is_lost, obstacle or repair.error)
+
+    def unreadable_logs(self) -> dict[TopicIdPartition, str]:
+        """Return the replicas of this node whose logs cannot be opened, with the errors."""
+        image, unreadable = self._metadata.image, {}
+        for folder, error in self._directory.failed.items():
+            name, _, number = folder.rpartition("-")
+            registration = image.partition(name, int(number)) if number.isdecimal() else None
+            if registration is not None and self._replicas.node_id in registration.replicas:
+                identity = TopicIdPartition(image.topics_by_name[name].topic_id, int(number))
+                if self._directory.get(str(identity.topic_id), identity.partition) is None:
+                    unreadable[identity] = str(error)
+        return unreadable
+
+    def count_damaged_replicas(self) -> int:
+        """Return how many replicas on this node are damaged or cannot be opened."""
+        return len({report.partition for report in self.reports()}) + len(self.unreadable_logs())
+
+    async def run_repairs(self) -> None:
+        """Run until cancelled."""
+        loop = asyncio.get_running_loop()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._run_handovers())
+            tasks.create_task(self._replace_unreadable_logs())
+            while await self._has_repairs.wait():
+                for partition, repair in list(self._repairs.items()):
+                    if repair.due_s <= loop.time():
+                        async with self._turn:
+                            await self._attempt(partition, repair)
+                await asyncio.sleep(POLL_S)
+
+    async def accept_loss(self, partition: Partition, offsets: range) -> None:
+        """Replace exactly these damaged offsets with empty batches, as the leader. The followers then copy those.
+
+        Raises InvalidRequestError unless every replica confirms that it has no intact copy, NotLeaderOrFollowerError,
+        and the errors of a repair.
+        """
+        named = f"offsets {offsets.start} to {offsets.stop - 1} of {partition.name}"
+        async with self._turn:
+            epoch, repair = partition.leader().leader_epoch, partition.log.repair
+            await repair.check_segments(RESERVE_BYTES)
+            if offsets not in repair.damaged_offsets():
+                raise InvalidRequestError(f"{named} are not a damaged range: `ottla cluster check` names the ranges")
+            search = CopySearch(self._copies, partition)
+            if await search.can_repair(offsets):
+                raise InvalidRequestError(f"another replica has some of the {named}: wait for the repair")
+            if search.obstacles:
+                raise InvalidRequestError(
+                    f"{named} may not be lost: {_described(search.obstacles)}. Start a node that is down. To give up a "
+                    f"node's copy, remove its replica with `ottla topics reassign`"
+                )
+            partition.leader_in(epoch)
+            await repair.repair_segment(offsets.start, search.copies, RESERVE_BYTES, accepted=offsets)
+            log.warning("the loss of records was accepted", records=named)
+            await repair.complete_producers()
+            partition.wake_readers()
+
+    def _add_repair(self, partition: Partition) -> None:
+        if partition not in self._repairs:
+            now_s = asyncio.get_running_loop().time()
+            self._repairs[partition] = _Repair(now_s, now_s + HAND_OVER_AFTER_S)
+            self._has_repairs.set()
+
+    def _is_here(self, partition: Partition) -> bool:
+        return self._replicas.partitions.get(partition.identity) is partition and partition.offline is None
+
+    async def _attempt(self, partition: Partition, repair: _Repair) -> None:
+        loop, repair.error = asyncio.get_running_loop(), ""
+        began_s = loop.time()
+        try:
+            if self._is_here(partition):
+                await self._repair(partition, repair)
+        except OttlaError as error:
+            repair.error = str(error)
+            if self._is_here(partition):
+                self._lines.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
+        if partition.log.offline is not None and self._is_here(partition):
+            partition.went_offline(partition.log.offline)
+        if self._is_here(partition) and partition.log.repair.is_needed:
+            repair.due_s = loop.time() + max(repair.pause_s, PAUSE_PER_ATTEMPT * (loop.time() - began_s))
+            repair.pause_s = min(2 * repair.pause_s, PAUSE_MAX_S)
+            return
+        del self._repairs[partition]
+        if not self._repairs:
+            self._has_repairs.clear()
+        if self._is_here(partition):
+            log.info("replica is intact again", partition=partition.name)
+            partition.wake_readers()
+
+    async def _repair(self, partition: Partition, repair: _Repair) -> None:
+        log_repair = partition.log.repair
+        await log_repair.check_segments(RESERVE_BYTES)
+        obstacles: dict[range, dict[int, Verdict]] = {}
+        needs_new_log = False
+        for segment in log_repair.damaged_segments():
+            ranges = [offsets for offsets in log_repair.damaged_offsets() if offsets.start in segment]
+            searches = {offsets: CopySearch(self._copies, partition) for offsets in ranges}
+            if ranges:
+                described = ", ".join(f"{offsets.start} to {offsets.stop - 1}" for offsets in ranges[:10])
+                self._lines.write(logging.ERROR, "replica is damaged", partition=partition.name, offsets=described)
+            if ranges and not any([await search.can_repair(offsets) for offsets, search in searches.items()]):
+                obstacles |= {offsets: search.obstacles for offsets, search in searches.items()}
+                continue
+            try:
+                await log_repair.repair_segment(
+                    segment.start, CopySearch(self._copies, partition).copies, RESERVE_BYTES
+                )
+            except UnusableCopyError as error:
+                repair.error, needs_new_log = str(error), True
+            else:
+                self.repaired_segments += 1
+                repair.pause_s = POLL_S
+        repair.obstacles = obstacles
+        log_repair.set_repairable(all(obstacles.values()))
+        await log_repair.complete_producers()
+        if needs_new_log or any(Verdict.INCOMPATIBLE in nodes.values() for nodes in obstacles.values()):
+            await self._copy_again(partition)
+
+    async def _copy_again(self, partition: Partition) -> None:
+        """Replace a follower's whole log, if its leader can send all of it."""
+        role = partition.role
+        if isinstance(role, FollowerState):
+            leader = await self._copies.request_copy(role.leader_id, partition)
+            if leader is not None and not leader.state.is_damaged and partition.role is role:
+                self._replicas.copy_again(partition.identity, "its damage cannot be repaired batch by batch")
+
+    async def _run_handovers(self) -> None:
+        loop = asyncio.get_running_loop()
+        while await self._has_repairs.wait():
+            await asyncio.sleep(POLL_S)
+            for partition, repair in list(self._repairs.items()):
+                if isinstance(partition.role, LeaderState) and repair.hand_over_s <= loop.time():
+                    repair.hand_over_s = loop.time() + HAND_OVER_AGAIN_S
+                    await self._hand_over(partition, partition.role)
+
+    async def _hand_over(self, partition: Partition, state: LeaderState) -> None:
+        """Ask for another leader, unless all in-sync replicas are damaged."""
+        successors = []
+        for node_id in sorted(set(state.isr) - {state.node_id}):
+            copy = await self._copies.request_copy(node_id, partition)
+            if copy is None or not copy.state.is_damaged:
+                successors.append(node_id)
+        registration = self._metadata.image.partition(*partition.identity)
+        if successors and registration is not None and partition.role is state and partition.log.is_damaged:
+            wanted = replace(registration, isr=(state.node_id, *successors))
+            await self._replicas.request_new_leaders({partition.identity: wanted})
+
+    async def _replace_unreadable_logs(self) -> None:
+        # Logs fail only at the start. After a loss of metadata, the leader may lack their records.
+        while self._replicas.has_unreadable_logs:
+            await asyncio.sleep(REPLACE_AGAIN_S)
+            if self._follower.begun and not self._follower.is_metadata_lost:
+                for identity, error in self.unreadable_logs().items():
+                    self._replicas.copy_again(identity, error)
+
+
+def _described(obstacles: dict[int, Verdict]) -> str:
+    return ", ".join(f"node {node_id} {verdict.value}" for node_id, verdict in sorted(obstacles.items()))

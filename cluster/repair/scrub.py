@@ -1,0 +1,156 @@
+"""Reads all partition logs of this node from the device at a bounded rate, to find damage before a reader needs the
+records. The file `scrub-position` lets it continue after a restart.
+"""
+
+import asyncio
+import logging
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import replace
+
+from ottla.clock import Clock
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
+from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.errors import OttlaError
+from ottla.node_log import get_logger
+from ottla.storage import checkpoint
+from ottla.storage.errors import UnreadableFileError
+from ottla.storage.log_directory import LogDirectory, LogKey
+from ottla.storage.partition_log import PartitionLog
+
+log = get_logger("scrub")
+
+FILE = "scrub-position"
+VERSION = 1
+IDLE_S = 60.0
+SAVE_EVERY_MS = 30_000
+RETRY_S = 1.0
+ATTEMPTS_MAX = 3
+READ_BYTES_MIN = 64 << 10
+"""Each read counts as at least this much, so that thousands of small segments are read slowly, too."""
+
+
+class ScrubPosition(msgspec.Struct, frozen=True):
+    """The state of the current or the last scrub. Times are those of the wall clock."""
+
+    began_ms: int
+    """Before the first scrub, the node's first start."""
+    completed_ms: int = 0
+    """When the last scrub that could read every log ended; 0 if none has."""
+    next_log: tuple[str, int] | None = None
+    """The logs are read in the order of their topic ids and partitions. None between two scrubs."""
+    next_offset: int = 0
+    skipped_logs: int = 0
+    """The logs that could not be read to their end for another reason than damage."""
+
+
+class Scrub:
+    """Runs one scrub at a time. The logs report the damage that it finds."""
+
+    def __init__(self, directory: LogDirectory, config: DynamicConfig, clock: Clock) -> None:
+        self._directory = directory
+        self._config = config
+        self._clock = clock
+        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._wake = asyncio.Event()
+        self._saved: ScrubPosition | None = None
+        self._saved_ms = 0
+        self._starts = 0
+        self._busy_since_ms = 0
+        self.position = self._load() or ScrubPosition(clock.wall_ms())
+        self.read_bytes = 0
+        """Since the node has started."""
+        self.remaining_bytes = 0
+        """An estimate for the current scrub."""
+
+    def _load(self) -> ScrubPosition | None:
+        try:
+            if content := checkpoint.read(self._directory.disk, FILE):
+                self._saved = msgspec.msgpack.decode(content[1], type=ScrubPosition)
+        except (UnreadableFileError, msgspec.DecodeError) as error:
+            log.warning("the scrub begins again", error=str(error))
+            return ScrubPosition(0)
+        return self._saved
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a scrub has begun and not ended."""
+        return self.position.next_log is not None
+
+    def start_now(self) -> None:
+        """Begin a scrub. One that is running begins again, so that every record is read after this call."""
+        self.position = ScrubPosition(self._clock.wall_ms(), self.position.completed_ms, next_log=("", 0))
+        self._starts += 1
+        self._wake.set()
+
+    async def run_scrubs(self) -> None:
+        """Run until cancelled."""
+        while True:
+            while self.position.next_log is not None:
+                await self._save()
+                await self._scrub_from(LogKey(*self.position.next_log))
+                await self._save()
+            self._wake.clear()
+            if not self.is_running:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(IDLE_S):
+                        await self._wake.wait()
+            interval_ms = self._config.value("log.scrub.interval.ms")
+            # The clock may have been set back.
+            if not self.is_running and 0 <= interval_ms <= abs(self._clock.wall_ms() - self.position.began_ms):
+                self.start_now()
+            await self._save()
+
+    async def _scrub_from(self, first: LogKey) -> None:
+        """Read the remaining logs, unless `start_now` is called meanwhile."""
+        starts, logs = self._starts, self._directory.logs
+        keys = sorted(key for key in logs if key >= first)
+        self.remaining_bytes = sum(logs[key].size_bytes for key in keys)
+        for key in keys:
+            if key != first:
+                self.position = replace(self.position, next_log=key, next_offset=0)
+            if (opened := logs.get(key)) is not None:
+                await self._scrub_log(key, opened, starts)
+            if self._starts != starts:
+                return
+        completed_ms = self.position.completed_ms if self.position.skipped_logs else self._clock.wall_ms()
+        self.position, self.remaining_bytes = replace(self.position, next_log=None, completed_ms=completed_ms), 0
+        log.info("scrub ended", logs=len(keys), skipped_logs=self.position.skipped_logs)
+
+    async def _scrub_log(self, key: LogKey, opened: PartitionLog, starts: int) -> None:
+        offset, end_offset, attempts = self.position.next_offset, opened.log_end_offset, 0
+        while (offset := max(offset, opened.local_start_offset)) < min(end_offset, opened.log_end_offset):
+            self._busy_since_ms = self._clock.now_ms()
+            try:
+                offset, attempts = await opened.repair.scrub_segment(offset, self._pace), 0
+            except OttlaError as error:
+                attempts += 1
+                if self._directory.logs.get(key) is not opened:
+                    return
+                if attempts == ATTEMPTS_MAX:
+                    self._lines.write(logging.WARNING, "scrub skips a log", folder=opened.folder, error=str(error))
+                    self.position = replace(self.position, skipped_logs=self.position.skipped_logs + 1)
+                    return
+                await asyncio.sleep(RETRY_S)
+            if self._starts != starts:
+                return
+            self.position = replace(self.position, next_offset=offset)
+            if self._clock.now_ms() - self._saved_ms >= SAVE_EVERY_MS:
+                await self._save()
+
+    async def _pace(self, read_bytes: int) -> None:
+        self.read_bytes += read_bytes
+        self.remaining_bytes = max(0, self.remaining_bytes - read_bytes)
+        allowed_s = max(read_bytes, READ_BYTES_MIN) / self._config.value("log.scrub.max.bytes.per.second")
+        await asyncio.sleep(max(0, allowed_s - (self._clock.now_ms() - self._busy_since_ms) / 1000))
+        self._busy_since_ms = self._clock.now_ms()
+
+    async def _save(self) -> None:
+        position, self._saved_ms = self.position, self._clock.now_ms()
+        if position != self._saved:
+            try:
+                await checkpoint.write(self._directory.disk, FILE, msgspec.msgpack.encode(position), VERSION)
+                self._saved = position
+            except OSError as error:
+                self._lines.write(logging.WARNING, "the scrub's position is not saved", error=str(error))

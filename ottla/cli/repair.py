@@ -1,0 +1,97 @@
+"""`ottla cluster scrub` and `ottla cluster accept-loss`: find damaged records, and give up those without a copy."""
+
+import re
+from typing import TYPE_CHECKING, Annotated
+
+import typer
+
+from ottla.cli import common
+from ottla.cli.terminal import echo
+
+if TYPE_CHECKING:
+    from ottla.client.repair import DamageSurvey
+    from ottla.v1.admin_pb2 import ScrubResponse
+
+BAR_STEPS = 1000
+
+
+def scrub(bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP, json: common.Json = False) -> None:
+    """Read all logs of all nodes now, and repair damaged records from other replicas. Exit code 0 if all are intact.
+
+    Each node also does this by itself, once a week (log.scrub.interval.ms). It reads at most
+    log.scrub.max.bytes.per.second, which `ottla cluster configs` changes at once. The nodes continue if you interrupt
+    this command.
+    """
+    responses, survey = common.run(_scrub(bootstrap))
+    problems = survey.problems() + [
+        f"node {node_id} could not read {response.skipped_logs} logs: its log says why"
+        for node_id, response in responses.items()
+        if response.skipped_logs
+    ]
+    if json:
+        common.print_json({"ok": not problems, "nodes": sorted(responses), "problems": problems})
+    elif not problems:
+        echo(f"the logs of {len(responses)} nodes were read, and are intact now")
+    for problem in () if json else problems:
+        echo(f"ottla: {problem}", err=True)
+    if problems:
+        raise typer.Exit(1)
+
+
+async def _scrub(bootstrap: str) -> "tuple[dict[int, ScrubResponse], DamageSurvey]":
+    from ottla.client.admin import Admin
+    from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
+
+    async with Admin(bootstrap) as admin:
+        with common.progress_bar("reading all logs", BAR_STEPS) as advance:
+            shown = 0
+
+            def show(read_bytes: int, total_bytes: int) -> None:
+                nonlocal shown
+                steps = BAR_STEPS * read_bytes // max(total_bytes, 1)
+                advance(steps - shown)
+                shown = steps
+
+            responses = await scrub_cluster(admin, show)
+        with common.waiting("waiting for repairs"):
+            survey = await find_damage(admin, REPAIR_WAIT_S)
+        # A node that has come back meanwhile has not been scrubbed.
+        unread = {broker.node_id for broker in (await admin.describe_cluster()).brokers} - responses.keys()
+        return responses, survey._replace(silent=sorted(unread.union(survey.silent)))
+
+
+def accept_loss(
+    topic: Annotated[str, typer.Argument(metavar="TOPIC", help="The topic with the damaged records.")],
+    partition: Annotated[int, typer.Option(min=0, max=2**31 - 1, metavar="N", help="Its partition.")],
+    offsets: Annotated[
+        str,
+        typer.Option(metavar="FIRST-LAST", help="The damaged offsets, exactly as `ottla cluster check` names them."),
+    ],
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Give up damaged records of which no replica has an intact copy, so that consumers can continue after them.
+
+    Every replica must be running, because one that is down may have the records. The damaged bytes stay in a
+    `.damaged` file in the leader's log directory. If the records included a tombstone, the key's older value may
+    return. If they included a transaction marker, the producer's next marker decides that transaction.
+    """
+    match = re.fullmatch(r"(\d{1,18})-(\d{1,18})", offsets)
+    if match is None:
+        raise typer.BadParameter(f"{offsets!r} is not a range such as 120-135", param_hint="--offsets")
+    first, last = int(match[1]), int(match[2])
+    named = f"offsets {first} to {last} of {topic}-{partition}"
+    if not yes and not typer.confirm(f"Give up the records at {named} for good?", err=True):
+        raise typer.Exit(1)
+
+    async def work() -> None:
+        from ottla.client.admin import Admin
+
+        async with Admin(bootstrap) as admin:
+            await admin.accept_loss(topic, partition, first, last)
+
+    with common.waiting("rewriting the segment"):
+        common.run(work())
+    facts = {"topic": topic, "partition": partition, "first_offset": first, "last_offset": last}
+    common.report(json, facts, f"gave up {named}: consumers skip them")

@@ -1,0 +1,77 @@
+"""The index files of a segment. They can be rebuilt from its data, so a damaged one counts as missing.
+
+`stem` is always the path of the files without their suffix.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+from ottla.storage import checkpoint
+from ottla.storage.disk import Disk
+from ottla.storage.errors import UnreadableFileError
+from ottla.storage.indexes.offset_index import OffsetIndex
+from ottla.storage.indexes.time_index import TimeIndex
+from ottla.storage.indexes.transaction_index import TransactionIndex
+
+INDEX_VERSION = 1
+WITH_TRANSACTIONS = 2
+"""The version of the offset index of a segment that also needs a transaction index."""
+_transactions_decoder = msgspec.msgpack.Decoder(tuple[int, TransactionIndex])
+
+
+class SavedIndexes(NamedTuple):
+    """The indexes of the first `size` bytes of a segment."""
+
+    size: int
+    end_offset: int
+    last_append_ms: int
+    offsets: OffsetIndex
+    times: TimeIndex
+    transactions: TransactionIndex | None
+
+
+async def save(disk: Disk, stem: str, indexes: SavedIndexes) -> None:
+    """Write the files. Raises OSError."""
+    offsets = indexes.size.to_bytes(8, "big") + indexes.end_offset.to_bytes(8, "big") + indexes.offsets.encode()
+    times = indexes.last_append_ms.to_bytes(8, "big") + indexes.times.encode()
+    version = INDEX_VERSION
+    if indexes.transactions is not None:
+        version, transactions = WITH_TRANSACTIONS, msgspec.msgpack.encode((indexes.size, indexes.transactions))
+        await checkpoint.write(disk, f"{stem}.txnindex", transactions, INDEX_VERSION)
+    await checkpoint.write(disk, f"{stem}.index", offsets, version)
+    await checkpoint.write(disk, f"{stem}.timeindex", times, INDEX_VERSION)
+
+
+def load(disk: Disk, stem: str, base_offset: int) -> SavedIndexes | None:
+    """Read the files; None if one is missing or damaged."""
+    try:
+        offsets, times = checkpoint.read(disk, f"{stem}.index"), checkpoint.read(disk, f"{stem}.timeindex")
+        if offsets is None or times is None or len(offsets[1]) < 16 or len(times[1]) < 8:
+            return None
+        size = int.from_bytes(offsets[1][:8], "big")
+        transactions = load_transactions(disk, stem, size) if offsets[0] == WITH_TRANSACTIONS else None
+        if times[0] != INDEX_VERSION or not (offsets[0] == INDEX_VERSION or transactions):
+            return None
+        return SavedIndexes(
+            size,
+            int.from_bytes(offsets[1][8:16], "big"),
+            int.from_bytes(times[1][:8], "big"),
+            OffsetIndex.decode(base_offset, offsets[1][16:], size),
+            TimeIndex.decode(base_offset, times[1][8:]),
+            transactions,
+        )
+    except UnreadableFileError:
+        return None
+
+
+def load_transactions(disk: Disk, stem: str, size: int) -> TransactionIndex | None:
+    """Read the transaction index; None if it is missing, damaged or for another size of the segment."""
+    try:
+        saved = checkpoint.read(disk, f"{stem}.txnindex")
+    except UnreadableFileError:
+        return None
+    if saved is None or saved[0] != INDEX_VERSION:
+        return None
+    saved_size, index = _transactions_decoder.decode(saved[1])
+    return index if saved_size == size else None

@@ -1,0 +1,318 @@
+"""Finds the damage in a log's segments, and replaces it with batches from other replicas.
+
+A repair writes a new file beside the damaged one, syncs it, reads it back, and then replaces the old one with a rename,
+as compaction does. So a crash leaves either of them. Damaged bytes for which there is no copy go to a file
+`<segment>.<first offset>.damaged`.
+"""
+
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import contextmanager
+from typing import TypeVar
+
+from ottla.records.buffer import Buffer
+from ottla.storage.compaction.compactor import Compactor
+from ottla.storage.disk import DiskFile, ReadAt
+from ottla.storage.errors import READ_ERRORS, DiskFullError, LogChangedError, LogDamagedError
+from ottla.storage.log_maintenance import LogMaintenance
+from ottla.storage.log_replay import producers_at, replay
+from ottla.storage.log_state import LogState
+from ottla.storage.lost_end import DAMAGED_SUFFIX, copy_pages
+from ottla.storage.segment import Segment
+from ottla.storage.segment_check import UNREADABLE, CheckResults, DamagedRange
+from ottla.storage.segment_repair import PART_BYTES, RepairedFile
+from ottla.storage.work_steps import Steps, run_steps_in_turn
+
+T = TypeVar("T")
+
+Copies = Callable[[range], AsyncIterator[Buffer | range]]
+"""Yields in order the batches that other replicas have for some offsets, and the offsets for which there are none."""
+Pace = Callable[[int], Awaitable[None]]
+"""Waits after a scrub has read this many bytes."""
+
+
+class LogRepair:
+    """Checks and repairs one log.
+
+    Its async methods raise LogChangedError, LogDamagedError, DiskFullError and LogOfflineError; the log is then as
+    damaged as before, and they may be called again.
+    """
+
+    def __init__(self, log: LogState, maintenance: LogMaintenance, compactor: Compactor) -> None:
+        self._log = log
+        self._maintenance = maintenance
+        self._compactor = compactor
+        self.on_damage = log.damage.on_change
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether there is anything to check or to repair, if only before the log's start."""
+        return self._log.needs_repair
+
+    def damaged_offsets(self) -> list[range]:
+        """Return the offsets that may be unreadable, in order; all offsets of a segment that is not checked yet."""
+        return self._log.damage.ranges(self._log.local_start_offset)
+
+    def damaged_segments(self) -> list[range]:
+        """Return the offsets of each segment that needs a repair."""
+        segments = self._log.damage.segments(self._log.local_start_offset)
+        return [range(segment.base_offset, segment.end_offset) for segment in segments]
+
+    @property
+    def is_checked(self) -> bool:
+        """Whether `damaged_offsets` is exact."""
+        damage = self._log.damage
+        return not any(map(damage.is_suspect, damage.segments(self._log.local_start_offset)))
+
+    def set_repairable(self, is_repairable: bool) -> None:
+        """Note whether clients should wait for a repair."""
+        self._log.damage.is_repairable = is_repairable
+
+    async def scrub_segment(self, offset: int, pace: Pace) -> int:
+        """Read the segment that contains `offset` from the device, and return its end. Damage makes it suspect."""
+        log = self._log
+        segment = log.segments[log.segment_index(offset)]
+        job, span = _Job(log, self._compactor, segment), segment.span(log.epochs.merged(()).epoch_at)
+        with job.reading() as read:
+            results, position = segment.check(read, span), 0
+            while position < span.stop:
+                reached = await job.in_background(_check_part(results, position + PART_BYTES, span.stop))
+                if reached is None or job.is_removed:
+                    log.damage.suspect(segment)
+                    break
+                await pace(reached - position)
+                position = reached
+        return span.end_offset or 0
+
+    async def check_segments(self, reserve_bytes: int) -> None:
+        """Find the damaged ranges of suspect segments, and read again what the disk could not read."""
+        log = self._log
+        async with self._compactor.turn:
+            if log.active in log.damage.segments(log.local_start_offset):
+                log.roll(log.clock_ms)
+            for segment in log.damage.segments(log.local_start_offset):
+                if log.damage.is_suspect(segment) or any(damaged.reason == UNREADABLE for damaged in segment.damage):
+                    await self._check(_Job(log, self._compactor, segment), reserve_bytes)
+
+    async def _check(self, job: "_Job", reserve_bytes: int) -> None:
+        log, segment = self._log, job.segment
+        if not segment.settled:
+            # It saves the offset index, which the check needs, and the suspicion for the next start.
+            await self._maintenance.checkpoint()
+        twin = segment.twin()
+        with job.reading() as read:
+            await job.in_background(twin.rescan(read, segment.span(log.epochs.merged(()).epoch_at)))
+        async with self._maintenance.turn:
+            job.require_valid()
+            segment.take_over(twin)
+            if not job.is_removed:
+                log.damage.note_check(segment)
+        if job.is_removed:
+            await _Rewrite(job, self._maintenance, _no_copies, range(0), reserve_bytes).replace_segment()
+        await self._maintenance.checkpoint()
+
+    async def repair_segment(self, offset: int, copies: Copies, reserve_bytes: int, accepted: range = range(0)) -> None:
+        """Replace the checked segment that contains `offset`. Also raises UnusableCopyError and the errors of `copies`.
+
+        reserve_bytes: the disk space that must stay free. accepted: offsets that are given up if there is no copy.
+        """
+        log = self._log
+        async with self._compactor.turn:
+            segment = log.segments[log.segment_index(offset)]
+            if not segment.damage or log.damage.is_suspect(segment) or segment is log.active:
+                raise LogChangedError(f"{segment.path} has changed since it was checked")
+            job = _Job(log, self._compactor, segment)
+            await _Rewrite(job, self._maintenance, copies, accepted, reserve_bytes).replace_segment()
+        await self._maintenance.checkpoint()
+
+    async def complete_producers(self) -> None:
+        """Rebuild the producer states if they lack batches that are repaired or deleted now."""
+        log, offset = self._log, self._log.damage.incomplete_from
+        if offset is None or any(offsets.stop > offset for offsets in self.damaged_offsets()):
+            return
+        async with self._compactor.turn, self._maintenance.turn:
+            unchanged = log.unchanged()
+            try:
+                await run_steps_in_turn(_replay_from(log, offset), lambda: unchanged() and not self._compactor.is_over)
+            except READ_ERRORS as error:
+                raise log.failed("read", error) from error
+        await self._maintenance.checkpoint()
+
+
+class _Job:
+    """Work on one segment. It ends when the log is closed or truncated, or the segment is no longer part of it."""
+
+    def __init__(self, log: LogState, compactor: Compactor, segment: Segment) -> None:
+        self.log = log
+        self.segment = segment
+        self._compactor = compactor
+        self._cuts = log.cuts
+
+    def is_valid(self) -> bool:
+        """Return whether the work may continue."""
+        log = self.log
+        is_present = log.segments[log.segment_index(self.segment.base_offset)] is self.segment
+        return is_present and log.cuts == self._cuts and not self._compactor.is_over
+
+    def require_valid(self) -> None:
+        """Raise LogChangedError unless the work may continue."""
+        if not self.is_valid():
+            raise LogChangedError(f"{self.segment.path} was closed or changed while it was read")
+
+    @property
+    def is_removed(self) -> bool:
+        """Whether another program has removed the file. The log's own handle can still read it."""
+        return not self.log.disk.exists(self.segment.path)
+
+    @contextmanager
+    def reading(self) -> Iterator[ReadAt]:
+        """Open the segment for a thread, and turn the errors within into the log's."""
+        self.require_valid()
+        try:
+            if self.is_removed:
+                yield self.segment.file.read
+            else:
+                with _closing(self.log.files.open_again(self.segment)) as file:
+                    yield file.read_uncached
+        except READ_ERRORS as error:
+            self.require_valid()
+            raise self.log.failed("repair", error) from error
+
+    async def in_background(self, steps: Steps[T]) -> T | None:
+        """Run steps in the background. Raises LogChangedError and their errors."""
+        result = await self.log.disk.in_background(steps, self.is_valid)
+        self.require_valid()
+        return result
+
+
+class _Rewrite:
+    """Replaces one segment, as `LogRepair.repair_segment` describes."""
+
+    def __init__(self, job: _Job, maintenance: LogMaintenance, copies: Copies, accepted: range, reserve: int) -> None:
+        self._job = job
+        self._log, self._old = job.log, job.segment
+        self._maintenance = maintenance
+        self._copies = copies
+        self._accepted = accepted
+        self._reserve_bytes = reserve
+
+    async def replace_segment(self) -> None:
+        """Write the new segment, check it, and replace the old one."""
+        log, old = self._log, self._old
+        # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
+        await self._maintenance.checkpoint()
+        with self._job.reading() as read:
+            self._require_room(old.size)
+            name = old.name._replace(revision=old.name.revision + 1)
+            fresh = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
+            try:
+                repaired = await self._write(fresh.file, read)
+                fresh.name = name._replace(gaps=repaired.has_gaps)
+                # A crash may have left side files of this name.
+                await log.files.remove(fresh.name)
+                await self._read_back(fresh, repaired)
+                await self._swap(fresh, repaired)
+            finally:
+                if fresh not in log.segments:
+                    fresh.file.close()
+                    await log.files.remove_rewritten()
+
+    def _require_room(self, size_bytes: int) -> None:
+        if (missing := size_bytes + self._reserve_bytes - self._log.disk.free_bytes()) > 0:
+            raise DiskFullError(f"{self._old.path} cannot be repaired: free at least {missing} more bytes on this disk")
+
+    async def _write(self, file: DiskFile, read: ReadAt) -> RepairedFile:
+        log, old = self._log, self._old
+        repaired, results = RepairedFile(file, old.base_offset), old.batches(old.base_offset, read)
+        while result := await self._job.in_background(repaired.add_intact(results)):
+            if isinstance(result, DamagedRange):
+                await self._fill(repaired, file, result, read)
+            await log.disk.write_out(file)
+        repaired.finish(old.end_offset, log.epochs)
+        await log.disk.sync([file])
+        return repaired
+
+    async def _fill(self, repaired: RepairedFile, file: DiskFile, damaged: DamagedRange, read: ReadAt) -> None:
+        log, is_complete = self._log, True
+        offsets = range(min(max(damaged.start_offset, log.local_start_offset), damaged.end_offset), damaged.end_offset)
+        async for copy in self._copies(offsets):
+            self._job.require_valid()
+            if isinstance(copy, range):
+                is_complete = False
+                repaired.skip_deleted(offsets.start)
+                if copy.start in self._accepted and copy.stop <= self._accepted.stop:
+                    repaired.give_up(copy.stop, log.epochs)
+                else:
+                    repaired.keep_damaged(copy.stop)
+            else:
+                self._require_room(len(copy))
+                repaired.add_copies(copy, offsets)
+                await log.disk.write_out(file)
+        repaired.skip_deleted(offsets.start)
+        if not is_complete:
+            path = f"{self._old.stem}.{damaged.start_offset}{DAMAGED_SUFFIX}"
+            with _closing(log.disk.open(path, create=True)) as target:
+                await self._job.in_background(copy_pages(read, damaged.position, damaged.stop, target))
+                await log.disk.sync([target])
+
+    async def _read_back(self, fresh: Segment, repaired: RepairedFile) -> None:
+        """Build the new segment's indexes from what the device returns."""
+        log = self._log
+        span = fresh.span(repaired.corrected(log.epochs).epoch_at)
+        span = span._replace(end_offset=self._old.end_offset, stop=fresh.file.size)
+        with _closing(log.disk.open(fresh.file.path)) as file:
+            await self._job.in_background(fresh.rescan(file.read_uncached, span))
+        damaged_bytes = sum(damaged.stop - damaged.position for damaged in fresh.damage)
+        if damaged_bytes != repaired.invalid_bytes:
+            log.damage.suspect(self._old)
+            raise LogDamagedError(f"the repaired copy of {self._old.path} is damaged, too: check this node's disk")
+
+    async def _swap(self, fresh: Segment, repaired: RepairedFile) -> None:
+        log, old = self._log, self._old
+        if old.damage:
+            log.prepare_for_copies(old.damage[0].start_offset, repaired.corrected(log.epochs))
+        # Lost records may be tombstones, which other replicas have applied already.
+        is_purge = bool(self._accepted) and log.config.compacts
+        if is_purge:
+            await self._maintenance.raise_purged_offset(self._accepted.stop)
+        await self._maintenance.checkpoint()
+        if not await self._maintenance.replace([old], fresh, self._job.is_valid, is_purge=is_purge):
+            self._job.require_valid()
+
+
+@contextmanager
+def _closing(file: DiskFile) -> Iterator[DiskFile]:
+    try:
+        yield file
+    finally:
+        file.close()
+
+
+async def _no_copies(offsets: range) -> AsyncIterator[Buffer | range]:
+    if offsets:
+        yield offsets
+
+
+def _check_part(results: CheckResults, enough: int, size: int) -> Steps[int | None]:
+    """Check the batches up to the position `enough`. Returns the position reached, or None for damage."""
+    for result in results:
+        if isinstance(result, DamagedRange):
+            return None
+        if result is not None and result.position >= enough:
+            return result.position
+        yield
+    return size
+
+
+def _replay_from(log: LogState, offset: int) -> Steps[None]:
+    """Rebuild the producer states from the segment that contains `offset` on, while the log grows."""
+    number, snapshots = log.segment_index(offset), dict[Segment, bytes]()
+    producers = yield from producers_at(list(log.segments), log.segments[number].base_offset, log.clock_ms)
+    while number < len(log.segments):
+        segment = log.segments[number]
+        snapshots[segment], reached = producers.encode(log.metadata_level), segment.base_offset
+        while reached < segment.end_offset:
+            start, reached = reached, segment.end_offset
+            yield from replay([segment], start, reached, producers, None, log.clock_ms)
+        number += 1
+    # There is no step between the last batch and this, so no append can come between.
+    log.complete_producers(producers, snapshots)

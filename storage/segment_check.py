@@ -1,0 +1,236 @@
+"""Reads the batches of a segment's file, and tells the intact ones from the damaged bytes between them.
+
+The CRC of a batch covers neither its length, nor its base offset, nor its leader epoch. A wrong length fails the CRC.
+A base offset follows from the batch before it, or after a gap from the offset index. An epoch follows from the log's
+leader epochs. Where the index or the epochs are unknown, only the order can be checked.
+"""
+
+import errno
+from collections.abc import Callable, Generator, Iterator
+from typing import NamedTuple
+
+from crc32c import crc32c
+
+from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
+from ottla.records.errors import CorruptBatchError
+from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES
+from ottla.storage.disk import ReadAt
+from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX, OffsetIndex
+from ottla.storage.leader_epochs import UNDEFINED_EPOCH
+
+PAGE_BYTES = 4096
+UNREADABLE = "the disk cannot read it"
+
+EpochAt = Callable[[int], int]
+"""Returns the leader epoch of an offset, or -1 if it is unknown."""
+
+
+def unknown_epoch(_offset: int) -> int:
+    """Return -1: the `EpochAt` of a log whose epochs are not known."""
+    return UNDEFINED_EPOCH
+
+
+class Span(NamedTuple):
+    """The bytes [position, stop) of a file, and what is known about their batches."""
+
+    start_offset: int
+    end_offset: int | None
+    """None if it is unknown. Bytes after the batch that ends here are ignored: they were truncated."""
+    position: int
+    stop: int
+    gaps: bool
+    """Whether offsets may be missing."""
+    offset_index: OffsetIndex | None = None
+    """An index with an entry for each batch after a gap."""
+    epoch_at: EpochAt = unknown_epoch
+    checkpoint: tuple[int, int] = (-1, -1)
+    """A position at which a batch ends, and the offset that follows that batch."""
+
+
+class IntactBatch(NamedTuple):
+    """A batch that has passed all checks."""
+
+    position: int
+    header: BatchHeader
+    data: memoryview
+
+
+class DamagedRange(NamedTuple):
+    """The bytes [position, stop) of a file should have the offsets [start_offset, end_offset), but do not.
+
+    At the end of a span whose end offset is unknown, both offsets are equal.
+    """
+
+    start_offset: int
+    end_offset: int
+    position: int
+    stop: int
+    reason: str
+
+    @property
+    def offsets(self) -> range:
+        """The offsets that are affected."""
+        return range(self.start_offset, self.end_offset)
+
+
+CheckResults = Iterator[IntactBatch | DamagedRange | None]
+"""In the order of the file. None only ends a step of a long search."""
+
+
+class _Place(NamedTuple):
+    """Where a batch should begin, its lowest possible base offset, and its lowest possible epoch."""
+
+    position: int
+    offset: int
+    epoch: int
+
+
+class SegmentCheck:
+    """Checks one span. Its methods raise OSError, except for EIO, which is damage."""
+
+    def __init__(self, read: ReadAt, span: Span, chunk_bytes: int = SCAN_BYTES) -> None:
+        self._read = read
+        self._span = span
+        self._chunk_bytes = chunk_bytes
+        self._chunk, self._origin = memoryview(b""), 0
+        self._unreadable_before = 0
+        """A read up to this position has failed. So nothing is read ahead there."""
+
+    def results(self) -> CheckResults:
+        """Yield the batches and the damage. A batch is yielded when the next one has not contradicted it."""
+        span = self._span
+        before = place = _Place(span.position, span.start_offset, UNDEFINED_EPOCH)
+        previous: IntactBatch | None = None
+        while place.offset != span.end_offset and (place.position < span.stop or span.end_offset is not None):
+            batch = self._batch_at(place.position)
+            if isinstance(batch, IntactBatch) and self._fits(batch, place):
+                if previous is not None:
+                    yield previous
+                previous, before, header = batch, place, batch.header
+                place = _Place(place.position + len(batch.data), header.next_offset, header.partition_leader_epoch)
+                continue
+            first = place
+            if previous is not None and self._may_be_wrong(previous.header, before, batch, place):
+                first = before
+            elif previous is not None:
+                yield previous
+            previous = None
+            reason = batch if isinstance(batch, str) else "a batch has a wrong offset or leader epoch"
+            following = yield from self._search(place.position, first)
+            if following is None:
+                end_offset = first.offset if span.end_offset is None else span.end_offset
+                yield DamagedRange(first.offset, end_offset, first.position, span.stop, reason)
+                return
+            place = _Place(following.position, following.header.base_offset, first.epoch)
+            yield DamagedRange(first.offset, place.offset, first.position, place.position, reason)
+        if previous is not None:
+            yield previous
+
+    def _bytes(self, position: int, length: int) -> memoryview | None:
+        """Return the bytes, fewer at the end of the span; None if the disk cannot read them."""
+        at, left = position - self._origin, self._span.stop - position
+        length = min(length, left)
+        if length <= 0:
+            return memoryview(b"")
+        if at >= 0 and at + length <= len(self._chunk):
+            return self._chunk[at : at + length]
+        ahead = length if position < self._unreadable_before else min(max(length, self._chunk_bytes), left)
+        try:
+            self._chunk, self._origin = self._read(position, ahead), position
+        except OSError as error:
+            if error.errno != errno.EIO:
+                raise
+            self._unreadable_before = max(self._unreadable_before, position + ahead)
+            return None if ahead == length else self._bytes(position, length)
+        return self._chunk[:length]
+
+    def _header_at(self, position: int) -> BatchHeader | str:
+        data = self._bytes(position, HEADER_BYTES)
+        try:
+            return UNREADABLE if data is None else parse_header(data)
+        except CorruptBatchError as error:
+            return str(error) if data else "the file ends too early"
+
+    def _batch_at(self, position: int) -> IntactBatch | str:
+        """Return the batch if its CRC matches, otherwise the reason."""
+        header = self._header_at(position)
+        if isinstance(header, str):
+            return header
+        size = header.size
+        if position + size > self._span.stop:
+            return f"a batch of {size} bytes is cut off"
+        data = self._bytes(position, size)
+        if data is None:
+            return UNREADABLE
+        if crc32c(data[CRC_FROM:]) != header.crc or header.last_offset_delta < 0:
+            return "CRC-32C does not match"
+        return IntactBatch(position, header, data)
+
+    def _fits(self, batch: IntactBatch, place: _Place) -> bool:
+        span, base_offset = self._span, batch.header.base_offset
+        if not span.gaps:
+            has_offset = base_offset == place.offset
+        elif span.offset_index is None:
+            has_offset = base_offset >= place.offset
+        else:
+            has_offset = base_offset == span.offset_index.offset_at(batch.position, place.offset)
+        return has_offset and self._is_within_bounds(batch, place.epoch)
+
+    def _is_within_bounds(self, batch: IntactBatch, min_epoch: int) -> bool:
+        span, next_offset, epoch = self._span, batch.header.next_offset, batch.header.partition_leader_epoch
+        end_offset = span.start_offset + RELATIVE_OFFSET_MAX + 1 if span.end_offset is None else span.end_offset
+        return (
+            next_offset <= end_offset
+            and epoch >= min_epoch
+            and span.epoch_at(next_offset - 1) in (UNDEFINED_EPOCH, epoch)
+            and (batch.position + len(batch.data) != span.checkpoint[0] or next_offset == span.checkpoint[1])
+        )
+
+    def _may_be_wrong(self, previous: BatchHeader, before: _Place, batch: IntactBatch | str, place: _Place) -> bool:
+        """Return whether the previous batch, which only its order has confirmed, may be the damaged one."""
+        has_unknown_offset = self._span.gaps and self._span.offset_index is None
+        if isinstance(batch, str):
+            return has_unknown_offset and place.position == self._span.stop
+        if has_unknown_offset and before.offset < batch.header.base_offset < place.offset:
+            return previous.base_offset > before.offset
+        has_unknown_epoch = self._span.epoch_at(previous.last_offset) == UNDEFINED_EPOCH
+        return has_unknown_epoch and before.epoch <= batch.header.partition_leader_epoch < place.epoch
+
+    def _search(self, position: int, first: _Place) -> Generator[None, None, IntactBatch | None]:
+        """Return the first batch after the damage at `position`. first: where the damaged range begins.
+
+        Records may contain batches. So the length of the damaged batch is tried first, and a batch counts only if its
+        neighbour confirms its offset.
+        """
+        header = self._header_at(position)
+        if isinstance(header, BatchHeader):
+            batch = self._candidate(position + header.size, first)
+            implied_offset = first.offset + header.last_offset_delta + 1
+            if batch is not None and (batch.header.base_offset == implied_offset or self._is_confirmed(batch)):
+                return batch
+        for page in range(position + 1 + MAGIC_AT, self._span.stop, PAGE_BYTES):
+            data = bytes(self._bytes(page, PAGE_BYTES) or b"")
+            at = -1
+            while (at := data.find(MAGIC, at + 1)) >= 0:
+                batch = self._candidate(page + at - MAGIC_AT, first)
+                if batch is not None and self._is_confirmed(batch):
+                    return batch
+            yield
+        return None
+
+    def _candidate(self, position: int, first: _Place) -> IntactBatch | None:
+        header = self._header_at(position)
+        if isinstance(header, str) or not 0 < header.base_offset - first.offset <= RELATIVE_OFFSET_MAX:
+            return None
+        batch = self._batch_at(position)
+        place = _Place(position, header.base_offset, first.epoch)
+        return batch if isinstance(batch, IntactBatch) and self._fits(batch, place) else None
+
+    def _is_confirmed(self, batch: IntactBatch) -> bool:
+        span, stop, next_offset = self._span, batch.position + len(batch.data), batch.header.next_offset
+        if stop == span.stop or next_offset == span.end_offset:
+            return True
+        following = self._header_at(stop)
+        if isinstance(following, str):
+            return False
+        return following.base_offset == next_offset or (span.gaps and following.base_offset > next_offset)

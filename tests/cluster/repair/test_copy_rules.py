@@ -1,0 +1,42 @@
+"""Which copies may replace damaged batches."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from ottla.cluster.repair.copy_rules import ReplicaCopy, ReplicaState, Verdict, judge
+
+STATE = ReplicaState(start_offset=0, end_offset=100, high_watermark=100, epochs=[(1, 0), (3, 15), (4, 50)])
+DAMAGED = range(10, 20)
+PURGED = {"purged_offset": 30, "compacted_offset": 40}
+
+
+@pytest.mark.parametrize(
+    ("own", "other", "verdict"),
+    [
+        pytest.param({}, {}, Verdict.USABLE, id="equal logs"),
+        pytest.param({}, {"high_watermark": 19}, Verdict.NOT_YET, id="not committed there"),
+        pytest.param({}, {"epochs": [(1, 0), (2, 15)]}, Verdict.ABSENT, id="another history"),
+        pytest.param({"epochs": [(1, 0), (3, 20)]}, {}, Verdict.USABLE, id="the damage hides an epoch's start"),
+        pytest.param({"epochs": []}, {}, Verdict.INCOMPATIBLE, id="the damage hides all epochs"),
+        pytest.param({}, {"start_offset": 11}, Verdict.ABSENT, id="deleted there"),
+        pytest.param({}, {"end_offset": 10}, Verdict.ABSENT, id="not replicated yet"),
+        pytest.param({}, {"end_offset": 10, "has_old_log": True}, Verdict.INCOMPATIBLE, id="in a log set aside"),
+        pytest.param({"purged_offset": 10}, {"purged_offset": 5}, Verdict.USABLE, id="purged only before"),
+        pytest.param(PURGED, {}, Verdict.INCOMPATIBLE, id="a deleted key would return from the copy"),
+        pytest.param({}, PURGED, Verdict.INCOMPATIBLE, id="the copy may lack a tombstone"),
+        pytest.param(PURGED, {"compacted_offset": 30}, Verdict.USABLE, id="both have applied the tombstones"),
+        pytest.param(PURGED, PURGED | {"has_transactions": True}, Verdict.INCOMPATIBLE, id="a marker may be gone"),
+    ],
+)
+def test_a_copy_is_usable_only_with_the_same_history_and_deletions(
+    own: dict[str, Any], other: dict[str, Any], verdict: Verdict
+) -> None:
+    assert judge(replace(STATE, **own), DAMAGED, ReplicaCopy(replace(STATE, **other), 20, b"batches")) is verdict
+
+
+def test_only_a_definite_answer_rules_out_a_copy() -> None:
+    assert judge(STATE, DAMAGED, ReplicaCopy(STATE, 12, is_damaged=True)).rules_out_copy
+    assert not judge(STATE, DAMAGED, ReplicaCopy(STATE, 10)).rules_out_copy
+    assert not judge(STATE, DAMAGED, None).rules_out_copy

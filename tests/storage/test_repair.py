@@ -1,0 +1,481 @@
+"""A damaged log never returns a wrong batch, keeps its intact ones, and equals another replica after its repair."""
+
+import contextlib
+import errno
+import random
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from ottla.errors import OttlaError
+from ottla.lab.disk import SimDisk, SimFile
+from ottla.lab.loop import simulate
+from ottla.records.batch import HEADER_BYTES, iter_headers
+from ottla.records.buffer import Buffer
+from ottla.records.transactions import Marker, ProducerIdAndEpoch
+from ottla.storage.errors import DiskFullError, LogDamagedError, UnusableCopyError
+from ottla.storage.indexes import index_files
+from ottla.storage.indexes.offset_index import OffsetIndex
+from ottla.storage.log_append import MarkerAppend, TransactionalAppend
+from ottla.storage.log_config import LogConfig
+from ottla.storage.log_repair import Copies
+from ottla.storage.partition_log import PartitionLog
+from ottla.storage.real_disk import RealDisk
+from tests.seeds import seeds
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
+from tests.storage.test_transactions import batch_of, read_committed
+
+CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=150)
+COMPACTED = msgspec.structs.replace(CONFIG, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
+SIZE = len(batch(b"00"))
+"""Five batches of `plain_log` fill a segment."""
+
+
+def disk_of(log: PartitionLog) -> SimDisk:
+    assert isinstance(log.disk, SimDisk)
+    return log.disk
+
+
+async def plain_log(count: int = 14, *, checkpoint: bool = True) -> PartitionLog:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", CONFIG, now_ms=NOW_MS)
+    for number in range(count):
+        log.append_as_leader(batch(b"%02d" % number), 1 + number // 6, NOW_MS)
+    await (log.checkpoint() if checkpoint else flush(log))
+    return log
+
+
+async def compacted_log() -> PartitionLog:
+    """Return a log whose first segment has gaps of several offsets."""
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
+    for number in range(22):
+        log.append_as_leader(batch(b"%02d" % number, key=b"x" if number % 5 else b"%d" % number), 1, NOW_MS)
+    await log.checkpoint()
+    await log.compact(high_watermark=22, now_ms=NOW_MS)
+    await log.checkpoint()
+    assert log.segments[0].name.gaps
+    return log
+
+
+async def transactional_log(seed: int) -> PartitionLog:
+    rng, log = random.Random(seed), PartitionLog.create(SimDisk(random.Random(seed)), "t-0", CONFIG, now_ms=NOW_MS)
+    for number in range(40):
+        producer, epoch = ProducerIdAndEpoch(rng.randrange(3), 0), 1 + number // 9
+        if rng.random() < 0.3:
+            log.append_as_leader(MarkerAppend(Marker(producer, rng.random() < 0.5, 0), None), epoch, NOW_MS)
+        else:
+            log.append_as_leader(TransactionalAppend(batch_of(log, producer.producer_id), producer), epoch, NOW_MS)
+        if rng.random() < 0.05:
+            await log.checkpoint()
+    await flush(log)
+    return log
+
+
+def restart(log: PartitionLog) -> PartitionLog:
+    disk_of(log).crash()
+    return PartitionLog.open(log.disk, "t-0", log.config, clean=False, now_ms=NOW_MS, repairable=True)
+
+
+def copies_from(source: PartitionLog, missing: range = range(0)) -> Copies:
+    async def copies(offsets: range) -> AsyncIterator[Buffer | range]:
+        for base_offset, _, data in batches_of(source):
+            if base_offset in offsets:
+                yield range(base_offset, base_offset + 1) if base_offset in missing else data
+
+    return copies
+
+
+async def unpaced(_read_bytes: int) -> None:
+    pass
+
+
+async def scrub(log: PartitionLog) -> list[range]:
+    """Return the damaged offsets."""
+    offset = log.local_start_offset
+    while offset < log.log_end_offset:
+        offset = await log.repair.scrub_segment(offset, unpaced)
+    await log.repair.check_segments(0)
+    return log.repair.damaged_offsets()
+
+
+async def repair(log: PartitionLog, copies: Copies, accepted: range = range(0)) -> None:
+    await scrub(log)
+    for offsets in log.repair.damaged_segments():
+        await log.repair.repair_segment(offsets.start, copies, 0, accepted)
+    await log.repair.complete_producers()
+
+
+def unreadable_offsets(log: PartitionLog, intact: PartitionLog) -> list[int]:
+    """Read from each offset, and assert that whatever is returned is right."""
+    failed, batches = [], batches_of(intact)
+    for offset in range(log.log_end_offset):
+        try:
+            data = bytes(log.read(offset, 1000, end_offset=log.log_end_offset))
+        except LogDamagedError:
+            failed.append(offset)
+        else:
+            assert data
+            assert b"".join(raw for base, _, raw in batches if base >= offset).startswith(data), offset
+    return failed
+
+
+def assert_equal(log: PartitionLog, intact: PartitionLog) -> None:
+    assert not log.repair.is_needed
+    assert batches_of(log) == batches_of(intact)
+    assert log.leader_epochs() == intact.leader_epochs()
+    assert state_of(log).producers.view() == state_of(intact).producers.view()
+    assert log.open_transactions == intact.open_transactions
+    assert read_committed(log) == read_committed(intact)
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_every_bit_outside_the_crc_is_checked(is_compacted: bool, restarts: bool) -> None:
+    async def run() -> None:
+        intact = await (compacted_log() if is_compacted else plain_log())
+        ((position, header),) = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1:2]
+        for bit in (*range(40, 64), *range(80, 96), *range(112, 130), 8 * HEADER_BYTES):
+            log = await (compacted_log() if is_compacted else plain_log())
+            disk_of(log).flip_bit(log.segments[0].path, position + bit // 8, bit % 8)
+            log = restart(log) if restarts else log
+            assert header.base_offset in unreadable_offsets(log, intact), bit
+            assert log.is_damaged
+            (damaged,) = await scrub(log)
+            assert [base for base, _, _ in batches_of(intact) if base in damaged] == [header.base_offset], bit
+            assert unreadable_offsets(log, intact) == list(damaged)
+            await repair(log, copies_from(intact))
+            assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_a_segment_of_the_first_release_gets_checks_of_order_and_then_a_complete_index() -> None:
+    async def with_old_index() -> PartitionLog:
+        log = await compacted_log()
+        saved = index_files.load(log.disk, log.segments[0].stem, 0)
+        assert saved is not None
+        await index_files.save(log.disk, log.segments[0].stem, saved._replace(offsets=OffsetIndex(0)))
+        return restart(log)
+
+    async def run() -> None:
+        intact, log = await compacted_log(), await with_old_index()
+        assert unreadable_offsets(log, intact) == []
+        await log.checkpoint()
+        saved = index_files.load(log.disk, log.segments[0].stem, 0)
+        assert saved is not None
+        assert saved.offsets.knows_gaps
+
+        log = await with_old_index()
+        second = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1][0]
+        # Offset 5 becomes 13, which only the next batch contradicts.
+        disk_of(log).flip_bit(log.segments[0].path, second + 7, 3)
+        assert 5 in unreadable_offsets(log, intact)
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_the_last_batch_of_a_compacted_log_cannot_move_its_end() -> None:
+    async def run() -> None:
+        log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
+        for _ in range(2):
+            log.append_as_leader(batch(b"00", key=b"k"), 1, NOW_MS)
+        await flush(log)
+        disk_of(log).flip_bit(log.segments[0].path, log.segments[0].size // 2 + 7, 4)
+        log = restart(log)
+        assert (log.log_end_offset, log.lost_end) == (1, True)
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("seed", seeds(130))
+def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: int) -> None:
+    async def run() -> None:
+        rng, intact, log = random.Random(seed), await transactional_log(seed), await transactional_log(seed)
+        disk, segment = disk_of(log), rng.choice(log.segments[:-1])
+        data, at = disk.files()[segment.path], rng.randrange(segment.size)
+        match rng.choice(["flip", "garbage", "shrink", "remove"]):
+            case "flip":
+                disk.flip_bit(segment.path, at, rng.randrange(8))
+            case "garbage":
+                disk.overwrite(segment.path, (data[:at] + rng.randbytes(150) + data[at + 150 :])[: len(data)])
+            case "shrink":
+                disk.overwrite(segment.path, data[:at])
+            case _:
+                await disk.remove(segment.path)
+        for path in list(disk.files()):
+            if not path.endswith(".log") and rng.random() < 0.1:
+                disk.flip_bit(path, 16)
+        for _ in range(rng.randrange(3)):
+            log = restart(log)
+            unreadable_offsets(log, intact)
+            with contextlib.suppress(LogDamagedError):
+                assert read_committed(log).keys() <= read_committed(intact).keys()
+            await log.checkpoint()
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
+        log = restart(log)
+        assert_equal(log, intact)
+        for replica in (log, intact):
+            replica.truncate_to(5 + seed % 30)
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_a_start_that_could_not_replay_all_batches_decides_nothing_about_producers() -> None:
+    async def run() -> None:
+        intact, log = await plain_log(checkpoint=False), await plain_log(checkpoint=False)
+        disk_of(log).flip_bit(log.segments[1].path, SIZE + 65)
+        log = restart(log)
+        await log.checkpoint()
+        log = restart(log)
+        assert log.last_stable_offset(14) == 6
+        with pytest.raises(LogDamagedError, match="producers and leader epochs are not known"):
+            log.append_as_leader(batch(b"p", producer_id=1, base_sequence=0), 3, NOW_MS)
+        await repair(log, copies_from(intact))
+        assert log.last_stable_offset(14) == 14
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("accepts", [False, True])
+def test_a_crash_at_any_step_of_a_repair_loses_nothing(accepts: bool) -> None:
+    def crash_at(disk: SimDisk, steps: list[str], number: int) -> Callable[[str], None]:
+        def on_step(step: str) -> None:
+            steps.append(step)
+            if len(steps) == number:
+                disk.crash()
+
+        return on_step
+
+    async def run() -> None:
+        intact, lost = await plain_log(), range(11, 12) if accepts else range(0)
+        for number in range(1, 100):
+            log, steps = await plain_log(), list[str]()
+            disk = disk_of(log)
+            disk.flip_bit(log.segments[-1].path, SIZE + 30)
+            damaged_bytes = disk.files()[log.segments[-1].path][SIZE : 2 * SIZE]
+            disk.on_step = crash_at(disk, steps, number)
+            with contextlib.suppress(OttlaError):
+                await repair(log, copies_from(intact, lost), lost)
+            disk.on_step = None
+            log = restart(log)
+            await repair(log, copies_from(intact, lost), lost)
+            assert values_of(log) == [b"%02d" % offset for offset in range(14) if offset not in lost], steps
+            assert not accepts or damaged_bytes in disk.files().values(), steps
+            if len(steps) < number:
+                assert number > 10
+                return
+        pytest.fail("the repair has more steps than were tried")
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_offsets_without_a_copy_stay_damaged_until_their_loss_is_accepted(is_compacted: bool) -> None:
+    async def run() -> None:
+        intact, log = [await (compacted_log() if is_compacted else plain_log()) for _ in range(2)]
+        first = batches_of(intact)[1][0]
+        await log.disk.remove(log.segments[0].path)
+        log = restart(log)
+        await repair(log, copies_from(intact, missing=range(first, first + 1)))
+        log = restart(log)
+        (lost,) = log.repair.damaged_offsets()
+        assert [base for base, _, _ in batches_of(intact) if base in lost] == [first]
+        assert unreadable_offsets(log, intact) == list(lost)
+        await repair(log, copies_from(intact, missing=lost), accepted=lost)
+        for opened in (log, restart(log)):
+            assert not opened.is_damaged
+        assert values_of(opened) == [value for value in values_of(intact) if value != b"%02d" % first]
+        assert (opened.purged_offset >= lost.stop) == is_compacted
+
+    simulate(run())
+
+
+def test_a_lost_end_is_known_until_the_log_has_reached_it_again() -> None:
+    async def run() -> None:
+        intact, log = await plain_log(), await plain_log()
+        disk, path = disk_of(log), log.segments[-1].path
+        disk.flip_bit(path, 3 * SIZE + 65)
+        damaged_bytes = disk.files()[path][3 * SIZE :]
+        for _ in range(2):
+            log = restart(log)
+            assert (log.log_end_offset, log.lost_end, log.is_damaged) == (13, True, False)
+            await log.checkpoint()
+        log.append_as_follower(batches_of(intact)[13][2])
+        await flush(log)
+        assert not log.lost_end
+        await log.checkpoint()
+        log = restart(log)
+        assert not log.lost_end
+        assert_equal(log, intact)
+        assert [data for name, data in disk.files().items() if name.endswith(".damaged")] == [damaged_bytes]
+
+    simulate(run())
+
+
+def test_the_active_segment_may_shrink_while_records_arrive() -> None:
+    async def run() -> None:
+        intact, log = await plain_log(15), await plain_log()
+        disk, path = disk_of(log), log.segments[-1].path
+        disk.overwrite(path, disk.files()[path][: 2 * SIZE + 64])
+        log.append_as_follower(batches_of(intact)[14][2])
+        assert await scrub(log) == [range(12, 14)]
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_only_the_batch_with_an_unreadable_sector_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def run() -> None:
+        intact, log = await plain_log(), await plain_log()
+        read, path = SimFile.read, log.segments[1].path
+
+        def failing(file: SimFile, position: int, length: int) -> memoryview:
+            if file.node is bad_file and position <= SIZE + 65 < position + length:
+                raise OSError(errno.EIO, "Input/output error")
+            return read(file, position, length)
+
+        bad_file = disk_of(log).open(path).node
+        monkeypatch.setattr(SimFile, "read", failing)
+        assert 6 in unreadable_offsets(log, intact)
+        assert await scrub(log) == [range(6, 7)]
+        assert unreadable_offsets(log, intact) == [6]
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_read_errors_that_end_leave_no_damage() -> None:
+    async def run() -> None:
+        intact, log = await plain_log(), await plain_log()
+        disk_of(log).fail_reads = errno.EIO
+        assert await scrub(log) == [range(5), range(5, 10), range(10, 14)]
+        with pytest.raises(LogDamagedError, match="check this node's disk"):
+            await repair(log, copies_from(intact))
+        disk_of(log).fail_reads = 0
+        await log.repair.check_segments(0)
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_a_batch_within_a_damaged_record_is_not_taken_for_one_of_the_log() -> None:
+    async def run() -> None:
+        log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig(), now_ms=NOW_MS)
+        for data in (batch(b"a", batch(b"forged", base_offset=1, leader_epoch=1)), batch(b"b"), batch(b"c")):
+            log.append_as_leader(data, 1, NOW_MS)
+        disk_of(log).flip_bit(log.segments[0].path, 10)
+        assert await scrub(log) == [range(2)]
+
+    simulate(run())
+
+
+def test_a_copy_that_does_not_fit_and_a_full_disk_change_nothing() -> None:
+    async def too_long(offsets: range) -> AsyncIterator[Buffer | range]:
+        yield batch(b"a", b"b", base_offset=offsets.start, leader_epoch=1)
+
+    async def run() -> None:
+        log = await plain_log()
+        disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
+        await scrub(log)
+        before = disk_of(log).files()
+        with pytest.raises(UnusableCopyError):
+            await log.repair.repair_segment(0, too_long, 0)
+        with pytest.raises(DiskFullError):
+            await log.repair.repair_segment(0, too_long, log.disk.free_bytes())
+        assert disk_of(log).files() == before
+
+    simulate(run())
+
+
+def test_compaction_waits_for_a_repair_and_then_removes_what_it_brought_back() -> None:
+    async def filled() -> PartitionLog:
+        log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
+        for number in range(12):
+            key = {1: b"deleted", 7: b"deleted"}.get(number, b"%d" % number)
+            log.append_as_leader(batch(None if number == 7 else b"v", key=key), 1, NOW_MS)
+        await log.checkpoint()
+        return log
+
+    async def run() -> None:
+        uncompacted, log = await filled(), await filled()
+        await log.compact(high_watermark=12, now_ms=NOW_MS)
+        second = list(iter_headers(log.read(0, 1000, end_offset=12)))[1][0]
+        disk_of(log).flip_bit(log.segments[0].path, second + 7, 5)
+        assert await scrub(log) == [range(1, 3)]
+        later_ms = NOW_MS + 2 * log.config.delete_retention_ms
+        for number in range(6):
+            log.append_as_leader(batch(b"v", key=b"new %d" % number), 1, NOW_MS)
+        await log.checkpoint()
+        assert not (await log.compact(high_watermark=18, now_ms=later_ms)).segments
+        await repair(log, copies_from(uncompacted))
+        log = restart(log)
+        await log.checkpoint()
+        assert list(read_committed(log).values()).count(b"deleted") == 2
+        await log.compact(high_watermark=18, now_ms=later_ms)
+        assert b"deleted" not in read_committed(log).values()
+
+    simulate(run())
+
+
+def test_compaction_and_lookups_by_time_do_not_use_a_wrong_offset() -> None:
+    async def run() -> None:
+        for uses_time in (False, True):
+            log = await compacted_log()
+            disk_of(log).flip_bit(log.segments[0].path, 7, 1)
+            for _ in range(6):
+                log.append_as_leader(batch(b"00", key=b"0"), 1, NOW_MS)
+            await log.checkpoint()
+            lookup = log.offset_for_timestamp(NOW_MS, end_offset=28) if uses_time else None
+            with pytest.raises(LogDamagedError):
+                await (lookup or log.compact(high_watermark=28, now_ms=NOW_MS))
+            assert log.is_damaged
+
+    simulate(run())
+
+
+def test_damage_before_the_start_needs_no_copy() -> None:
+    async def run() -> None:
+        log = await plain_log()
+        disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
+        log.advance_local_start(3)
+        await repair(log, copies_from(await plain_log(0)))
+        assert not log.repair.is_needed
+        assert values_of(restart(log)) == [b"%02d" % offset for offset in range(3, 14)]
+
+    simulate(run())
+
+
+def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before() -> None:
+    async def run() -> None:
+        intact, log = await plain_log(), await plain_log()
+        disk, path = disk_of(log), log.segments[1].path
+        data = disk.files()[path]
+        disk.overwrite(path, data[:SIZE] + bytes(3 * SIZE) + data[4 * SIZE :])
+        assert await scrub(log) == [range(6, 9)]
+        for replica in (log, intact):
+            replica.truncate_to(8)
+        await log.checkpoint()
+        log = restart(log)
+        assert log.repair.damaged_offsets() == [range(6, 8)]
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
+
+    simulate(run())
+
+
+def test_a_read_past_the_page_cache_returns_the_same_bytes(tmp_path: Path) -> None:
+    disk, data = RealDisk(tmp_path), random.Random(0).randbytes(20_000)
+    file = disk.open("file", create=True)
+    file.append(data)
+    for position, length in ((0, 4096), (1, 61), (4000, 9000), (19_990, 100), (30_000, 10), (5, 0)):
+        assert file.read_uncached(position, length) == data[position : position + length]
+    file.close()
+    disk.close_disk()
