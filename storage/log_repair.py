@@ -63,6 +63,11 @@ class LogRepair:
         damage = self._log.damage
         return not any(map(damage.is_suspect, damage.segments(self._log.local_start_offset)))
 
+    @property
+    def knows_all_batches(self) -> bool:
+        """Whether the producer states and the leader epochs include the damaged batches."""
+        return self._log.damage.incomplete_from is None
+
     def set_repairable(self, is_repairable: bool) -> None:
         """Note whether clients should wait for a repair."""
         self._log.damage.is_repairable = is_repairable

@@ -26,6 +26,8 @@ class ReplicaState(Struct, frozen=True, kw_only=True):
     """The records before it have removed the older ones of their keys."""
     has_transactions: bool = False
     is_damaged: bool = False
+    may_lack_epochs: bool = False
+    """`epochs` is from a start that has skipped damaged batches."""
     has_old_log: bool = False
     """It is being copied again, and its previous log is set aside."""
 
@@ -69,18 +71,22 @@ def judge(own: ReplicaState, offsets: range, copy: ReplicaCopy | None) -> Verdic
         return Verdict.DAMAGED
     if not offsets.start < copy.next_offset <= min(offsets.stop, other.high_watermark):
         return Verdict.NOT_YET
-    own_epochs, other_epochs = LeaderEpochs(own.epochs), LeaderEpochs(other.epochs)
-    # Damage may hide where an epoch begins, but not the epoch of the intact batch after it.
-    anchors = [
-        offset
-        for offset in (copy.next_offset - 1, offsets.stop)
-        if offset < min(own.end_offset, other.end_offset) and own_epochs.epoch_at(offset) != UNDEFINED_EPOCH
-    ]
-    if not anchors:
-        return Verdict.INCOMPATIBLE
-    if all(own_epochs.epoch_at(offset) != other_epochs.epoch_at(offset) for offset in anchors):
+    is_same = _has_same_history(own, other, copy.next_offset - 1, offsets.stop)
+    if is_same is False:
         return Verdict.ABSENT
-    return Verdict.USABLE if _is_compacted_alike(own, other, offsets.start) else Verdict.INCOMPATIBLE
+    return Verdict.USABLE if is_same and _is_compacted_alike(own, other, offsets.start) else Verdict.INCOMPATIBLE
+
+
+def _has_same_history(own: ReplicaState, other: ReplicaState, last_offset: int, intact_offset: int) -> bool | None:
+    """Compare the leader epochs at the copy's last offset, or after the damage. Returns None if they are unknown."""
+    own_epochs, other_epochs = LeaderEpochs(own.epochs), LeaderEpochs(other.epochs)
+    lowest, highest = own_epochs.epoch_at(last_offset), own_epochs.epoch_at(intact_offset)
+    if highest == UNDEFINED_EPOCH:
+        return None
+    if intact_offset < min(own.end_offset, other.end_offset) and highest == other_epochs.epoch_at(intact_offset):
+        return True
+    # Any epoch between those of the intact batches may have begun within the damage.
+    return lowest <= other_epochs.epoch_at(last_offset) <= (highest if own.may_lack_epochs else lowest)
 
 
 def _is_compacted_alike(own: ReplicaState, other: ReplicaState, offset: int) -> bool:

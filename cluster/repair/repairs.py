@@ -236,14 +236,21 @@ class Repairs:
                     await self._hand_over(partition, partition.role)
 
     async def _hand_over(self, partition: Partition, state: LeaderState) -> None:
-        """Ask for another leader, unless all in-sync replicas are damaged."""
+        """Ask for another leader, unless all replicas that could lead are damaged."""
+        registration, log_repair = self._metadata.image.partition(*partition.identity), partition.log.repair
+        if registration is None:
+            return
+        # No follower can get past records that only this log had. The eligible replicas have all committed ones.
+        blocks_followers = not log_repair.knows_all_batches or any(
+            offsets.stop > state.high_watermark for offsets in log_repair.damaged_offsets()
+        )
         successors = []
-        for node_id in sorted(set(state.isr) - {state.node_id}):
+        for node_id in sorted({*registration.isr, *(registration.elr if blocks_followers else ())} - {state.node_id}):
             copy = await self._copies.request_copy(node_id, partition)
-            if copy is None or not copy.state.is_damaged:
+            # Release 0.1.0 does not answer.
+            if node_id in registration.isr if copy is None else not copy.state.is_damaged:
                 successors.append(node_id)
-        registration = self._metadata.image.partition(*partition.identity)
-        if successors and registration is not None and partition.role is state and partition.log.is_damaged:
+        if successors and partition.role is state and partition.log.is_damaged:
             wanted = replace(registration, isr=(state.node_id, *successors))
             await self._replicas.request_new_leaders({partition.identity: wanted})
 

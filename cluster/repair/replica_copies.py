@@ -58,6 +58,7 @@ class ReplicaCopies:
             compacted_offset=log.compacted_offset,
             has_transactions=any(segment.has_transactions for segment in log.segments),
             is_damaged=log.is_damaged,
+            may_lack_epochs=not log.repair.knows_all_batches,
             has_old_log=LogKey(str(topic_id), number) in self._replicas.replaced_logs.logs,
         )
 

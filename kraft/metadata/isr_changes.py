@@ -97,7 +97,9 @@ def _replace_leader(
             lost=frozenset([leader]), spared=frozenset(partition.isr) - {member.node_id for member in proposal.isr}
         ),
     )
-    if record is None or record.leader is None or record.leader == NO_LEADER:
+    # Two eligible replicas that have restarted lead after their logs are compared.
+    can_compare = len(draft.eligible.intersection(partition.elr)) > 1
+    if record is None or record.leader is None or (record.leader == NO_LEADER and not can_compare):
         raise IneligibleReplicaError(
             f"{_named(proposal)}: no other live replica has all acknowledged records, {leader} remains the leader"
         )

@@ -11,16 +11,18 @@ from ottla.client.errors import BrokerError
 from ottla.client.repair import find_damage, scrub_cluster
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.repair.repairs import HAND_OVER_AGAIN_S
+from ottla.cluster.services.produce import PartitionBatches
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
+from tests.callers import ANYBODY
 from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import start
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
-from tests.storage.batches import batches_of, values_of
+from tests.storage.batches import batch, batches_of, values_of
 
 NODES = (1, 2, 3)
 SMALL = {"segment.bytes": "400"}
@@ -115,6 +117,33 @@ def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, see
             await cluster.move_to(*NODES)
             assert await cluster.read() == {offset: str(offset) for offset in range(10, 30)}
             assert not any(cluster.folders(node_id, "-stray") for node_id in NODES)
+
+    simulate(run())
+
+
+def test_a_leader_whose_uncommitted_records_are_damaged_gives_way_to_an_eligible_replica() -> None:
+    """Its log is the longest after an outage, but no follower can copy it."""
+
+    async def run() -> None:
+        async with replicated_topic(NODES) as cluster:
+            await cluster.fill(range(30))
+            for node_id in (2, 3):
+                cluster.split(1, node_id)
+            for _ in range(3):
+                broker_of(cluster, 1).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"late"))], 1)
+            await asyncio.sleep(0.1)
+            assert cluster.replica_on(1).log.flushed_offset == 33
+            for node in cluster.nodes:
+                await node.cut_power()
+            flip(cluster, 1, -2)
+            cluster.heal_all()
+            for node_id in (1, 2):
+                cluster.node(node_id).start()
+            await until(lambda: cluster.node(1).serves and cluster.registration.isr == (1,), LIMIT_S, "the longest log")
+            cluster.node(3).start()
+            await until_equal(cluster)
+            assert (await cluster.read()).items() >= RECORDS.items()
+            assert not cluster.registration.unclean_epoch
 
     simulate(run())
 

@@ -9,6 +9,7 @@ from ottla.cluster.repair.copy_rules import ReplicaCopy, ReplicaState, Verdict, 
 
 STATE = ReplicaState(start_offset=0, end_offset=100, high_watermark=100, epochs=[(1, 0), (3, 15), (4, 50)])
 DAMAGED = range(10, 20)
+HIDDEN = {"epochs": [(1, 0), (5, 20)], "may_lack_epochs": True}
 PURGED = {"purged_offset": 30, "compacted_offset": 40}
 
 
@@ -19,6 +20,8 @@ PURGED = {"purged_offset": 30, "compacted_offset": 40}
         pytest.param({}, {"high_watermark": 19}, Verdict.NOT_YET, id="not committed there"),
         pytest.param({}, {"epochs": [(1, 0), (2, 15)]}, Verdict.ABSENT, id="another history"),
         pytest.param({"epochs": [(1, 0), (3, 20)]}, {}, Verdict.USABLE, id="the damage hides an epoch's start"),
+        pytest.param(HIDDEN, {"end_offset": 20}, Verdict.USABLE, id="the damage hides a whole epoch"),
+        pytest.param(HIDDEN, {"epochs": [(1, 0), (6, 15)]}, Verdict.ABSENT, id="a later epoch than could be hidden"),
         pytest.param({"epochs": []}, {}, Verdict.INCOMPATIBLE, id="the damage hides all epochs"),
         pytest.param({}, {"start_offset": 11}, Verdict.ABSENT, id="deleted there"),
         pytest.param({}, {"end_offset": 10}, Verdict.ABSENT, id="not replicated yet"),

@@ -19,7 +19,7 @@ from ottla.lab.sim_cluster import until
 from ottla.records.stream import batch_count
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
-from tests.storage.batches import NOW_MS, batch
+from tests.storage.batches import NOW_MS, batch, state_of
 
 
 def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0) -> Subscribe:
@@ -136,6 +136,20 @@ async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") 
         await result
     serving.cancel()
     await asyncio.wait([serving])
+
+
+def test_a_leader_makes_nobody_truncate_while_damage_hides_its_epochs() -> None:
+    async def work(_state: LeaderState, leader: Partition, here: Pipe) -> None:
+        async def answer_to_longer_log(number: int) -> tuple[int, bool]:
+            await here.send(encode(FollowerFrame(subscribe=[Subscribe(number, TOPIC_ID, 0, 1, 5, 1, 5)])))
+            (update,) = decode_leader_frame(await here.receive())
+            return update.error, update.diverged_at is not None
+
+        assert await answer_to_longer_log(2) == (ErrorCode.NONE, True)
+        state_of(leader.log).damage.note_skipped([range(1)], 0)
+        assert await answer_to_longer_log(3) == (ErrorCode.KAFKA_STORAGE_ERROR, False)
+
+    simulate(_subscribed(work))
 
 
 def test_only_what_a_follower_has_synced_counts() -> None:
