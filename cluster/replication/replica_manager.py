@@ -4,6 +4,7 @@ import asyncio
 import logging
 import random
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from functools import partial
 from uuid import UUID
 
@@ -96,6 +97,7 @@ class ReplicaManager:
         self._by_log: dict[PartitionLog, Partition] = {}
         self._tasks: asyncio.TaskGroup | None = None
         self._not_made: dict[TopicIdPartition, None] = {}
+        self._health_changed = asyncio.Event()
         self._isr_changes = isr_changes
         self._leading = ReplicationQuota(node_id, clock)
         self._catching_up = ReplicationQuota(node_id, clock)
@@ -110,7 +112,7 @@ class ReplicaManager:
             tasks.create_task(self.disk_guard.run_disk_checks())
             tasks.create_task(self.group_commit.run_syncs())
             tasks.create_task(self._proposals.send_proposals())
-            tasks.create_task(self._watch_lag())
+            tasks.create_task(self._review_isrs())
             tasks.create_task(self._high_watermarks.run_checkpoints())
 
     async def serve_follower(self, stream: PeerStream) -> None:
@@ -344,9 +346,7 @@ class ReplicaManager:
     def health_changed(self, health: Health) -> None:
         """Remove degraded followers from the ISRs that can spare them, and readmit those that are needed or healthy."""
         if self._proposals.set_health(health, self.node_id):
-            for partition in self.led():
-                self.consider_leave(partition)
-                self.consider_join(partition)
+            self._health_changed.set()
 
     def lease_ended(self) -> None:
         """Fail all waiting requests, so that clients look for another leader at once."""
@@ -458,8 +458,12 @@ class ReplicaManager:
         if fetcher is not None:
             fetcher.unfollow(identity)
 
-    async def _watch_lag(self) -> None:
+    async def _review_isrs(self) -> None:
         while True:
-            await asyncio.sleep(self._proposals.lag_time_max_ms / 2000)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._proposals.lag_time_max_ms / 2000):
+                    await self._health_changed.wait()
+            self._health_changed.clear()
             async for partition in in_slices(list(self.led())):
                 self.consider_leave(partition)
+                self.consider_join(partition)
