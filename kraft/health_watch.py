@@ -38,7 +38,7 @@ class HealthWatch:
     def take_over(self) -> None:
         """Start with what the previous controller knew, so that no leadership returns to a degraded broker."""
         self.health = self.last_announced()
-        self._judge.take_over(self.health.degradations, self._now_ms())
+        self._judge.take_over(self.health, self._now_ms())
         self._informed.clear()
         self._moved_for = HEALTHY, EMPTY_IMAGE
 
@@ -57,10 +57,11 @@ class HealthWatch:
         degradations = tuple(fault for fault in self._judge.degradations(live) if fault.node_id in image.brokers)
         self.health = Health(
             degradations=degradations,
+            waiting=tuple(filter(self._judge.is_waiting, degradations)),
             stopping=tuple(sorted(stopping)) if degradations else (),
             compares_syncs=self._judge.compares_syncs,
         )
-        has_changed = degradations != old.degradations
+        has_changed = (degradations, self.health.waiting) != (old.degradations, old.waiting)
         if has_changed:
             self._informed.clear()
             self._log_changes(old, live)
@@ -75,7 +76,7 @@ class HealthWatch:
         is_same = (
             old.topics_by_id is image.topics_by_id and old.brokers is image.brokers and old.configs is image.configs
         )
-        return bool(self.health.degradations) and not (is_same and old_health.degradations == self.health.degradations)
+        return bool(self.health.degradations) and not (is_same and old_health == self.health)
 
     def _log_changes(self, old: Health, live: frozenset[int]) -> None:
         for fault in self.health.degradations:
@@ -91,12 +92,12 @@ class HealthWatch:
 
     def _step_aside_if_slow(self, live: frozenset[int], now_ms: int) -> None:
         """Transfer the quorum's leadership once the voters know why, if they can commit without the slow ones."""
-        slow, voters = self.health.brokers(SLOW_BROKER), self._driver.node.membership.voters
+        slow, voters = self.health.present().brokers(SLOW_BROKER), self._driver.node.membership.voters
         if self._driver.node_id not in slow or now_ms < self._next_transfer_ms:
             return
         healthy = (voters & live) - slow
         if len(healthy) > len(voters) // 2 and healthy <= self._informed:
             self._next_transfer_ms = now_ms + TRANSFER_EVERY_MS
             log.warning("transferring the quorum's leadership: this node is slow")
-            self._driver.avoid_as_leaders(self.health.affected())
+            self._driver.avoid_as_leaders(slow)
             self._driver.give_up_leadership()

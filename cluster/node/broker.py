@@ -487,5 +487,5 @@ class Broker:
         self.replicas.disk_guard.on_change.add(self.lease.disk_full)
         self.lease.measure = self.health_monitor.measurements
         self.lease.on_health.add(self.replicas.health_changed)
-        self.lease.on_health.add(lambda health: self.driver.avoid_as_leaders(health.affected()))
+        self.lease.on_health.add(lambda health: self.driver.avoid_as_leaders(health.present().affected()))
         self.health_watch.last_announced = lambda: self.lease.health

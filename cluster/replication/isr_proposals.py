@@ -77,6 +77,8 @@ class IsrProposals:
         self._controller = controller
         self._now_ms = clock.now_ms
         self._degraded = NONE_DEGRADED
+        self._present = NONE_DEGRADED
+        """The same without the brokers whose faults are gone, for partitions that cannot spare them all."""
         self._waiting: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
         self._resting: dict[Partition, None] = {}
         self._lines = RateLimitedLogger(log)
@@ -87,23 +89,19 @@ class IsrProposals:
 
     def set_health(self, health: Health, node_id: int) -> bool:
         """Take the controller's view of the brokers. Returns whether it changes anything for this node's ISRs."""
-        unreachable = health.unreachable_from(node_id)
-        avoided = (health.brokers(DELAYS_COMMITS) - {node_id}) | unreachable
-        old = self._degraded
-        self._degraded = (
-            DegradedFollowers(avoided, unreachable, frozenset(health.stopping)) if avoided else NONE_DEGRADED
-        )
-        return self._degraded != old
+        old = self._degraded, self._present
+        self._degraded, self._present = _followers(health, node_id), _followers(health.present(), node_id)
+        return (self._degraded, self._present) != old
 
     def consider_join(self, partition: Partition) -> None:
         """Propose a follower that has become eligible for the ISR, if there is one."""
         state = partition.role
         if not isinstance(state, LeaderState):
             return
-        self._await_needed(partition, state)
+        avoided = self._review_degraded(partition, state)
         if partition in self._resting:
             return
-        joining = state.may_join(self._controller.eligible, self._degraded)
+        joining = state.may_join(self._controller.eligible, avoided)
         if joining is not None:
             self._log_event(logging.INFO, "replica caught up", partition, replica=joining)
             self._send(partition, state, state.propose_join(joining))
@@ -113,7 +111,7 @@ class IsrProposals:
         state = partition.role
         if not isinstance(state, LeaderState):
             return
-        self._await_needed(partition, state)
+        self._review_degraded(partition, state)
         if state.high_watermark < partition.log.log_end_offset:
             gone = state.ineligible(self._controller.eligible)
             if gone:
@@ -128,10 +126,10 @@ class IsrProposals:
         state = partition.role
         if not isinstance(state, LeaderState):
             return
-        self._await_needed(partition, state)
+        avoided = self._review_degraded(partition, state)
         now_ms = self._now_ms()
         behind = state.lagging(partition.log.log_end_offset, self.lag_time_max_ms, now_ms)
-        degraded = state.dispensable(self._degraded, behind)
+        degraded = state.dispensable(avoided, behind)
         full = state.without_room(behind | degraded)
         if degraded:
             self._log_event(logging.WARNING, "degraded replicas leave the ISR", partition, replicas=sorted(degraded))
@@ -143,10 +141,14 @@ class IsrProposals:
         if leaving := behind | degraded | full:
             self._send(partition, state, state.propose_leave(leaving))
 
-    def _await_needed(self, partition: Partition, state: LeaderState) -> None:
-        if self._degraded.avoided or state.awaited:
-            caught_up_since_ms = self._now_ms() - self.lag_time_max_ms
-            partition.await_followers(state.needed(self._degraded, self._controller.eligible, caught_up_since_ms))
+    def _review_degraded(self, partition: Partition, state: LeaderState) -> DegradedFollowers:
+        """Return the followers that a partition avoids, and let its high watermark wait for those that it needs."""
+        if not self._degraded.avoided and not state.awaited:
+            return NONE_DEGRADED
+        degraded = self._degraded if state.can_spare(self._degraded, state.isr) else self._present
+        caught_up_since_ms = self._now_ms() - self.lag_time_max_ms
+        partition.await_followers(state.needed(degraded, self._controller.eligible, caught_up_since_ms))
+        return degraded
 
     async def request_new_leaders(self, led: Mapping[TopicIdPartition, PartitionRegistration]) -> None:
         """Ask for new leaders of partitions that this node should lead but cannot read.
@@ -260,6 +262,12 @@ class IsrProposals:
         for partition, proposal in batch:
             self._waiting.setdefault(proposal.identity, (partition, proposal))
         self._wake.set()
+
+
+def _followers(health: Health, leader_id: int) -> DegradedFollowers:
+    unreachable = health.unreachable_from(leader_id)
+    avoided = (health.brokers(DELAYS_COMMITS) - {leader_id}) | unreachable
+    return DegradedFollowers(avoided, unreachable, frozenset(health.stopping)) if avoided else NONE_DEGRADED
 
 
 def _still_wanted(partition: Partition, proposal: RequestedIsr) -> bool:

@@ -257,7 +257,7 @@ class LeaderState(msgspec.Struct):
                 continue
             if progress.end_offset < needed or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue
-            if replica in degraded.unreachable or (replica in degraded.avoided and self._can_spare(degraded, self.isr)):
+            if replica in degraded.unreachable or (replica in degraded.avoided and self.can_spare(degraded, self.isr)):
                 continue
             if eligible(replica, progress.broker_epoch):
                 return replica
@@ -270,7 +270,7 @@ class LeaderState(msgspec.Struct):
         """
         members = (self.isr & degraded.avoided) - leaving
         return (
-            members if members and not self.in_flight and self._can_spare(degraded, self.isr - leaving) else frozenset()
+            members if members and not self.in_flight and self.can_spare(degraded, self.isr - leaving) else frozenset()
         )
 
     def needed(
@@ -280,7 +280,7 @@ class LeaderState(msgspec.Struct):
 
         The high watermark must wait for them: under constant load, a slow follower would never reach it.
         """
-        if self._can_spare(degraded, self.isr):
+        if self.can_spare(degraded, self.isr):
             return frozenset()
         return frozenset(
             replica
@@ -292,7 +292,7 @@ class LeaderState(msgspec.Struct):
             and eligible(replica, progress.broker_epoch)
         )
 
-    def _can_spare(self, degraded: DegradedFollowers, isr: frozenset[int]) -> bool:
+    def can_spare(self, degraded: DegradedFollowers, isr: frozenset[int]) -> bool:
         """Return whether this ISR has enough members that it can count on."""
         members = isr - degraded.avoided - degraded.stopping
         full = sum(self.followers[member].no_room for member in members if member != self.node_id)

@@ -73,10 +73,17 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the controller has concluded about all brokers."""
 
     degradations: tuple[Degradation, ...] = ()
+    waiting: tuple[Degradation, ...] = ()
+    """The degradations whose faults are gone. They count only where healthy brokers are enough."""
     stopping: tuple[int, ...] = ()
     """The brokers that have asked to stop, so that partitions need their degraded replicas. Empty if there are none."""
     compares_syncs: bool = False
     """Whether all brokers must measure `sync_ms`, because one of them may have a slow disk."""
+
+    def present(self) -> "Health":
+        """Return the same without the degradations that only wait for their end."""
+        degradations = tuple(fault for fault in self.degradations if fault not in self.waiting)
+        return Health(degradations=degradations, stopping=self.stopping)
 
     def brokers(self, reasons: Container[Reason] = frozenset(Reason)) -> frozenset[int]:
         """Return the brokers that are degraded for one of these reasons, without those that only have a bad link."""

@@ -93,8 +93,9 @@ def rebalance_leaders(draft: Draft, request: RebalanceLeaders) -> ControllerResu
 
 def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> ControllerResult:
     """Replace the leaders that are degraded or reach too few replicas. Without a healthy successor, a leader stays."""
-    affected, degraded = draft.health.affected(), draft.health.brokers()
-    unreachable = {node_id: draft.health.unreachable_from(node_id) for node_id in affected}
+    health = draft.health.present()
+    affected, degraded = health.affected(), health.brokers()
+    unreachable = {node_id: health.unreachable_from(node_id) for node_id in affected}
     moved = 0
     for topic_id, number, partition in draft.partitions():
         if partition.leader not in affected:
@@ -110,7 +111,7 @@ def replace_degraded_leaders(draft: Draft, request: MoveLeadersOff) -> Controlle
         # An eligible leader replica that the leader reaches is about to join the ISR.
         complete = partition.isr if partition.leader in connected else (*partition.isr, *partition.elr)
         successors = [replica for replica in connected if replica in complete and replica not in degraded]
-        successors.sort(key=lambda replica: (replica not in partition.isr, replica in affected))
+        successors.sort(key=lambda replica: (replica not in partition.isr, replica in facts.degraded))
         moved += any(_hand_over(draft, topic_id, number, partition, successor) for successor in successors)
     return draft.result(LeadersRebalanced(moved=moved))
 

@@ -14,6 +14,7 @@ from ottla.client.producer import Producer
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
+from ottla.kraft.metadata.soft_state import health_judge
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import admin_pb2 as pb
@@ -203,6 +204,31 @@ def test_a_slow_node_returns_at_once_when_it_is_needed(ends: str, role: str) -> 
                     await node.kill()
                 await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
             assert await cluster.seconds_until_fast(1) < 15.0, "slow, but available"
+
+    simulate(run())
+
+
+@pytest.mark.parametrize("next_fault", ["crash", pytest.param("slow disk", marks=CI)])
+def test_a_node_does_not_wait_for_its_return_when_another_fails(
+    next_fault: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(health_judge, "FIRST_WAIT_MS", 300_000)
+
+    async def run() -> None:
+        async with running() as cluster:
+            controller, leader, follower = cluster.roles()
+            await cluster.create([leader, follower, controller])
+            cluster.cut(leader, follower)
+            await until(lambda: follower not in cluster.partition().isr, RECOVERY_S, "a smaller ISR")
+            cluster.heal_all()
+            await asyncio.sleep(5.0)
+            assert follower not in cluster.partition().isr
+            if next_fault == "crash":
+                await cluster.kill(controller)
+            else:
+                cluster.slow_disk(controller, 3.0)
+            assert await cluster.seconds_until_fast(15) <= RECOVERY_S
+            assert set(cluster.partition().isr) == {leader, follower}
 
     simulate(run())
 

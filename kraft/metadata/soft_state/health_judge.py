@@ -5,12 +5,12 @@ some seconds. So nothing is slow when all are, after a pause of the host, or bec
 peers. A degradation ends when the fault has been absent for a waiting time, which doubles with each relapse.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
 
-from ottla.kraft.metadata.degradation import Degradation, Measurements, Reason
+from ottla.kraft.metadata.degradation import Degradation, Health, Measurements, Reason
 from ottla.kraft.metadata.requests import BrokerHeartbeat
 
 SLOW_SYNC_MS = 200
@@ -29,6 +29,8 @@ LASTING_MS = {
 SLOWNESS = frozenset([Reason.SLOW_DISK, Reason.SLOW_RESPONSES, Reason.SLOW_LINK])
 STEP_MAX_MS = 600
 """The time between two judgements counts at most this much, because the whole host may have been paused."""
+ABSENT_MS = 2000
+"""A fault that was not seen for this long is gone, and its degradation only waits."""
 FIRST_WAIT_MS, LONGEST_WAIT_MS = 10_000, 320_000
 RELAPSE_MS = 600_000
 """A fault that returns within this time after the end of its degradation is a relapse."""
@@ -45,7 +47,7 @@ class _Verdict(Struct):
     """A present or recent degradation. It ends no earlier than `wait_ms` after the fault was last seen."""
 
     seen_ms: int
-    wait_ms: int = FIRST_WAIT_MS
+    wait_ms: int
     has_ended: bool = False
 
 
@@ -66,18 +68,20 @@ class HealthJudge:
         self.compares_syncs = False
         """Whether the next judgement needs the `sync_ms` of all brokers."""
 
-    def take_over(self, degradations: Iterable[Degradation], now_ms: int) -> None:
+    def take_over(self, health: Health, now_ms: int) -> None:
         """Continue with the degradations that the previous controller has announced."""
         self._reports.clear()
         self._lasted_ms.clear()
         self._full.clear()
         for verdict in self._verdicts.values():
             verdict.has_ended = True
-        for fault in degradations:
+        for fault in health.degradations:
             if fault.reason is Reason.DISK_FULL:
                 self._full.add(fault.node_id)
             else:
-                self._verdicts[fault] = _Verdict(now_ms, self._verdicts.get(fault, _Verdict(now_ms)).wait_ms)
+                seen_ms = now_ms - ABSENT_MS if fault in health.waiting else now_ms
+                wait_ms = self._verdicts[fault].wait_ms if fault in self._verdicts else FIRST_WAIT_MS
+                self._verdicts[fault] = _Verdict(seen_ms, wait_ms)
 
     def record(self, heartbeat: BrokerHeartbeat, now_ms: int) -> None:
         """Note a broker's measurements. A restart ends its degradations, because it may have been repaired."""
@@ -97,6 +101,10 @@ class HealthJudge:
         ]
         faults += [Degradation(node_id, Reason.DISK_FULL) for node_id in self._full]
         return tuple(sorted(faults, key=lambda fault: (fault.nodes, fault.reason.value)))
+
+    def is_waiting(self, fault: Degradation) -> bool:
+        """Return whether the cause of a degradation was gone at the last judgement."""
+        return fault in self._verdicts and self._judged_ms - self._verdicts[fault].seen_ms >= ABSENT_MS
 
     def judge(self, live: Collection[int], now_ms: int, *, detects_slowness: bool) -> None:
         """Begin and end degradations. live: the unfenced brokers."""
@@ -123,7 +131,7 @@ class HealthJudge:
         )
 
     def _confirm(self, fault: Degradation, now_ms: int) -> None:
-        verdict = self._verdicts.setdefault(fault, _Verdict(now_ms))
+        verdict = self._verdicts.setdefault(fault, _Verdict(now_ms, FIRST_WAIT_MS))
         if verdict.has_ended:
             verdict.wait_ms = min(2 * verdict.wait_ms, LONGEST_WAIT_MS)
         verdict.seen_ms, verdict.has_ended = now_ms, False
@@ -138,10 +146,12 @@ class HealthJudge:
             elif verdict.has_ended:
                 if waited_ms > RELAPSE_MS:
                     del self._verdicts[fault]
-            elif fault.reason is Reason.SLOW_DISK and _has_slow_disk(fault.node_id, brokers, counts_load=False):
+            elif fault in faults or (
+                fault.reason is Reason.SLOW_DISK and _has_slow_disk(fault.node_id, brokers, counts_load=False)
+            ):
                 # A slow broker that catches up has more to write than its peers, but has not recovered.
                 verdict.seen_ms = now_ms
-            elif waited_ms >= 0 and fault not in faults:
+            elif waited_ms >= 0:
                 verdict.has_ended = True
 
 

@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from ottla.kraft.metadata.degradation import Degradation, Measurements, Reason
+from ottla.kraft.metadata.degradation import Degradation, Health, Measurements, Reason
 from ottla.kraft.metadata.requests import BrokerHeartbeat
 from ottla.kraft.metadata.soft_state.health_judge import HealthJudge
 
@@ -124,7 +124,7 @@ def test_a_slow_broker_that_catches_up_has_not_recovered() -> None:
 
 def test_a_new_controller_keeps_a_degradation_and_a_restart_ends_it() -> None:
     brokers = Brokers()
-    brokers.judge.take_over([SLOW_DISK], 0)
+    brokers.judge.take_over(Health(degradations=(SLOW_DISK,)), 0)
     assert brokers.report(5, FAST, FAST, FAST) == {SLOW_DISK}
     brokers.broker_epoch += 1
     assert brokers.report(0.5, FAST, FAST, FAST) == set()

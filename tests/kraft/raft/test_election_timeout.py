@@ -1,7 +1,7 @@
 """A busy machine causes no elections, and a leader still steps down before a voter may start one."""
 
 from ottla.kraft.raft.election_timeout import GRACE_MS, HELD_UP_MS, min_election_timeout_ms
-from ottla.kraft.raft.messages import AppendEntriesResponse
+from ottla.kraft.raft.messages import AppendEntriesResponse, PreVote, RequestVoteResponse
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 
@@ -64,3 +64,36 @@ def test_a_leader_that_was_paused_reads_its_messages_before_it_steps_down() -> N
     bench.now_ms += GRACE_MS
     bench.node.tick(bench.now_ms)
     assert _role(bench) is Role.FOLLOWER
+
+
+def test_the_votes_of_slow_voters_count_after_the_election_has_timed_out() -> None:
+    bench = Bench(1, 2, 3, 4, 5)
+    bench.stand()
+    term = bench.node.term
+    for voter in (2, 3):
+        bench.sleep(3 * ELECTION_TIMEOUT_MS)
+        assert _role(bench) is Role.PRE_CANDIDATE
+        bench.receive(RequestVoteResponse(voter, 1, term, granted=True))
+    assert (_role(bench), bench.node.term) == (Role.LEADER, term)
+
+
+def test_a_late_vote_does_not_make_a_node_lead_a_term_twice() -> None:
+    bench = Bench()
+    bench.stand()
+    bench.time_out()
+    vote = RequestVoteResponse(2, 1, bench.node.term, granted=True)
+    bench.receive(vote)
+    assert _role(bench) is Role.LEADER
+    bench.sleep(5 * ELECTION_TIMEOUT_MS)
+    bench.receive(vote)
+    assert _role(bench) is Role.PRE_CANDIDATE
+
+
+def test_a_voter_with_a_slow_disk_starts_no_election_before_its_vote_can_arrive() -> None:
+    bench = Bench()
+    bench.auto_persist = False
+    bench.ask_for_vote(2, 1)
+    assert not bench.sleep(5 * ELECTION_TIMEOUT_MS)
+    bench.now_ms = bench.node.next_deadline() - 1
+    bench.persist()
+    assert not only(bench.sleep(ELECTION_TIMEOUT_MS - 1), PreVote)
