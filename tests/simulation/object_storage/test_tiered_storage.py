@@ -466,7 +466,7 @@ async def test_a_group_before_the_last_remote_marker_has_no_lag() -> None:
 @simulated
 async def test_full_disks_free_themselves_although_a_transaction_is_open() -> None:
     """Only records before the transaction are uploaded, so its abort must be written to the reserve."""
-    async with backed_up_cluster() as cluster:
+    async with backed_up_cluster(nodes=3) as cluster:
         await cluster.create(TIERED)
         producer = await RawProducer(cluster, True).init(10_000)
         await producer.send("open")
