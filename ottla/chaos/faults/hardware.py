@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 from typing import Literal
 
@@ -18,7 +19,7 @@ LinkShape = Literal["all", "outgoing", "incoming", "one", "one-way", "bridge", "
 
 
 class HardwareFault(FaultKind):
-    """Impairs the disk or the clock of nodes, or their responses to clients."""
+    """Impairs the disk or the clock of nodes."""
 
     needs_own_cluster = True
 
@@ -30,6 +31,9 @@ class HardwareFault(FaultKind):
 
     def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
         return ((node, 0) for node in injection.nodes)
+
+    async def _provoke(self, injection: Injection) -> None:
+        """Give an idle node something to do that the fault affects. Most faults need nothing."""
 
     async def apply_fault(self, injection: Injection) -> str:
         target, amount = injection.owned, injection.amount or injection.rng.choice(self._amounts)
@@ -44,12 +48,23 @@ class HardwareFault(FaultKind):
                 if self._kind == "half-open":
                     # It affects only streams that are open when it begins, and a starting node has none.
                     target.impair(injection.number, impairments)
+                await self._provoke(injection)
                 await injection.hold(EFFECT_POLL_S)
         finally:
             target.impair(injection.number, [])
         hits = target.hits(injection.number)
         links = ", ".join(f"{node}→{peer}" for node, peer in places if peer)
         return f"{self._effect.format(amount)}: {hits}{links and f' ({links})'}" if hits else ""
+
+
+class ResponseFault(HardwareFault):
+    """Impairs the responses of nodes to clients."""
+
+    async def _provoke(self, injection: Injection) -> None:
+        # The clients may have moved to other nodes.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(EFFECT_POLL_S):
+                await injection.target.admin.responds(injection.nodes[0])
 
 
 class LinkFault(HardwareFault):

@@ -12,6 +12,7 @@ from ottla.chaos.faults.hardware import (
     LinkFault,
     MemoryPressure,
     ReadErrors,
+    ResponseFault,
 )
 from ottla.chaos.faults.injection import FaultKind
 from ottla.chaos.faults.membership import LoseMajority, NewAddress
@@ -44,8 +45,8 @@ KINDS: dict[str, FaultKind] = {
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),
     "half-open": LinkFault("all", "half-open", "streams that went silent"),
-    "late-responses": HardwareFault("cut", "responses held back"),
-    "lost-responses": HardwareFault("reset", "responses lost with their connection", 0.2, 0.5),
+    "late-responses": ResponseFault("cut", "responses held back"),
+    "lost-responses": ResponseFault("reset", "responses lost with their connection", 0.2, 0.5),
     "fd-limit": FdLimit(),
     "full-disk": HardwareFault("full", "operations that found no space"),
     "slow-disk": HardwareFault("slow-sync", "fsyncs delayed by {:g} s", 0.1, 0.5),

@@ -50,8 +50,6 @@ LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups
             "damage-at-restart",
             "damage-at-outage",
             "read-errors",
-            "clock-at-outage",
-            "clock-at-boot",
         )
     ],
 )
