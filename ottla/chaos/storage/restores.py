@@ -15,13 +15,14 @@ from ottla.chaos.clients.workload import wait_while
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.nemesis import Nemesis
 from ottla.chaos.faults.plan import plan_faults
-from ottla.chaos.history import History, PollOp, SendOp, TransactionOp, ViolationObserved
+from ottla.chaos.history import History, PollOp, SendOp, TransactionOp, TransactionWrite, ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, FaultRule, SimulatorOptions
 from ottla.chaos.storage.workload import StorageClients
-from ottla.chaos.storage.written_topics import read_partition
+from ottla.chaos.storage.written_topics import Content, read_partition
 from ottla.chaos.targets.simulated import SimulatedTarget
+from ottla.chaos.transactions.topics import TransactionTopics
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.clock import wall_ms
@@ -145,15 +146,12 @@ class RestoreCheck:
         return ""
 
     async def _transaction_problem(self, bootstrap: str, history: History, time_ms: float) -> str:
-        """Check the topic of the transactions that keeps all records."""
         if self._scenario.transactions is None:
             return ""
-        topic, restored = f"{self._topic}-stream", set[bytes | None]()
-        for partition in range(len(self._scenario.transactions.processors)):
-            content = await read_partition(bootstrap, topic, partition, LIMIT_S)
-            restored.update(value for _, value in content.entries.values())
+        partitions = TransactionTopics(self._topic, len(self._scenario.transactions.processors)).partitions
+        contents = {where: await read_partition(bootstrap, *where, LIMIT_S) for where in partitions}
         for transaction in history.of_type(TransactionOp):
-            present = {write.value.encode() in restored for write in transaction.writes if write.topic == topic}
+            present = {_is_present(write, contents[write.topic, write.partition]) for write in transaction.writes} - {None}
             if len(present) > 1:
                 return f"only a part of {transaction} is present"
             if True in present and transaction.status == "fail":
@@ -161,3 +159,11 @@ class RestoreCheck:
             if False in present and transaction.status == "ok" and self._wall_ms(transaction.time) < time_ms:
                 return f"{transaction} is missing, although it was committed before the restore point"
         return ""
+
+
+def _is_present(write: TransactionWrite, content: Content) -> bool | None:
+    """Return whether a partition has a record. None if it lacks one that may have been deleted or compacted."""
+    if any(value == write.value.encode() for _, value in content.entries.values()):
+        return True
+    is_replaced = any(key == write.key.encode() and offset > write.offset for offset, (key, _) in content.entries.items())
+    return None if write.offset < content.start or (write.key and is_replaced) else False

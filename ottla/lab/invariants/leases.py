@@ -13,6 +13,9 @@ def lease_problems(broker: Broker) -> Iterator[str]:
     if not broker.readiness.reason:
         yield f"node {broker.node_id} has no lease, and reports that it is ready"
     for partition in broker.replicas.partitions.values():
+        if broker.image.restore.key and partition.log.log_end_offset <= partition.remote.end_offset:
+            # The download of a restore waits for its commits, and clients cannot write yet.
+            continue
         # A coordinator also writes without a request, for example when a session expires.
         if partition.has_waiters and partition.topic not in (OFFSETS_TOPIC, DELAYS_TOPIC, TRANSACTIONS_TOPIC):
             yield f"node {broker.node_id} has no lease, and requests still wait for {partition.name}"

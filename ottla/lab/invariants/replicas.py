@@ -101,10 +101,14 @@ class ReplicaInvariants:
         if offset > self._committed.get(partition.identity, (0, 0))[0]:
             self._committed[partition.identity] = offset, partition.log.epoch_at(offset - 1)
 
+    def _restored_end(self, replica: Partition) -> int:
+        """Return the end of the records in the object store, in a restored cluster. Any leader can get them there."""
+        return replica.uploaded_offset if self._image.restore.key else 0
+
     def _check_candidate(self, node_id: int, candidate: Partition) -> None:
         offset, epoch = self._committed.get(candidate.identity, (0, 0))
         log = candidate.log
-        if offset <= _restored_end(candidate):
+        if offset <= self._restored_end(candidate):
             return
         assert log.synced_offset >= offset, (
             f"{candidate.name} on node {node_id}, which may be elected: "
@@ -233,7 +237,7 @@ class ReplicaInvariants:
     def _check_durable(self, partition: Partition, state: LeaderState, intact: list[Broker]) -> None:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
-            max(found.log.synced_offset, _restored_end(found))
+            max(found.log.synced_offset, self._restored_end(found))
             for broker in intact
             if broker.node_id in state.replicas
             and (found := broker.replicas.partitions.get(partition.identity)) is not None
@@ -247,11 +251,6 @@ class ReplicaInvariants:
             assert state.high_watermark <= safe, (
                 f"{partition.name}: {state.high_watermark} is committed, {needed} disks hold {safe}"
             )
-
-
-def _restored_end(replica: Partition) -> int:
-    """Return the end of the records in the object store if the log is empty: a restored tiered log begins there."""
-    return replica.remote.end_offset if replica.log.local_start_offset == replica.log.log_end_offset else 0
 
 
 def _check_checksums(where: str, batches: memoryview) -> None:
