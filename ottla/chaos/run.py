@@ -15,7 +15,7 @@ from ottla.chaos.history import ClientsReady, RunAborted, RunStarted
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
-from ottla.chaos.storage.restores import RestoreCheck
+from ottla.chaos.storage.restores import URL_KEY, RestoreCheck
 from ottla.chaos.storage.workload import StorageClients
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
@@ -56,7 +56,8 @@ class ChaosRun:
         self.observer = ClusterObserver(target, topic, f"{topic}-group-1", self.recorder)
         self.observer.hosts = scenario.hosts if isinstance(target, OwnedTarget) else []
         self._restores: RestoreCheck | None = None
-        if isinstance(target, SimulatedTarget) and target.cluster.options.restores:
+        options = scenario.simulator
+        if isinstance(target, SimulatedTarget) and options and (options.restores or scenario.node_config.get(URL_KEY)):
             self._restores = RestoreCheck(scenario, target, topic, self._storage, self.recorder)
         self.phase = "waiting for the cluster"
         self.ready_at: float | None = None

@@ -7,8 +7,12 @@ from dataclasses import replace
 from typing import Literal
 
 from ottla.chaos.faults.injection import FaultKind, Injection
+from ottla.chaos.faults.replicas import scrub_problem
+from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ADAPTATION_S
 from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
+from ottla.client.admin import Admin
+from ottla.client.errors import ClientError
 from ottla.lab.faults import both_ways
 from ottla.lab.invariants.replicas import ALL_REPLICAS
 
@@ -144,18 +148,30 @@ class ClockAtOutage(ClockAtBoot):
 class ReadErrors(HardwareFault):
     """Makes all reads of a node's files fail, while writes succeed. A new consumer reads the test's topic meanwhile."""
 
+    is_exclusive = True
+
     def __init__(self) -> None:
         super().__init__("failing-read", "reads that failed")
+
+    async def _provoke(self, injection: Injection) -> None:
+        # A follower reads nothing by itself.
+        with suppress(ClientError):
+            async with Admin(injection.target.grpc) as admin:
+                await admin.start_scrub(injection.nodes[0])
 
     async def apply_fault(self, injection: Injection) -> str:
         replicas = {(node, ALL_REPLICAS) for node in injection.nodes}
         injection.owned.damaged_replicas.update(replicas)
-        try:
-            async with asyncio.TaskGroup() as tasks:
-                tasks.create_task(injection.read_topic(ADAPTATION_S))
-                return await super().apply_fault(injection)
-        finally:
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(injection.read_topic(ADAPTATION_S))
+            evidence = await super().apply_fault(injection)
+        # The node treats what it could not read as damaged.
+        if problem := await scrub_problem(injection.target.grpc):
+            text = f"after the read errors of node {injection.nodes[0]}, {problem}"
+            injection.recorder.record(ViolationObserved(injection.recorder.now(), "unrepaired", text))
+        else:
             injection.owned.damaged_replicas.difference_update(replicas)
+        return evidence
 
 
 class FdLimit(HardwareFault):

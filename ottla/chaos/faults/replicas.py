@@ -14,6 +14,9 @@ from ottla.chaos.faults.data import SECTOR_BYTES
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ReplicaDamage
+from ottla.client.admin import Admin
+from ottla.client.errors import ClientError
+from ottla.client.repair import REPAIR_WAIT_S, find_damage, scrub_cluster
 from ottla.errors import OttlaError
 from ottla.kraft.store import FOLDER
 from ottla.records.batch import HEADER_BYTES, iter_validated
@@ -230,6 +233,11 @@ async def _wait_for_repair(injection: Injection, replica: _Replica) -> str:
     return problem
 
 
-async def scrub_problem(bootstrap: str) -> str:  # noqa: ARG001
+async def scrub_problem(bootstrap: str) -> str:
     """Let all nodes read their logs. Returns "", or what is still damaged."""
-    return ""
+    try:
+        async with Admin(bootstrap) as admin:
+            await scrub_cluster(admin)
+            return next(iter((await find_damage(admin, REPAIR_WAIT_S)).problems()), "")
+    except ClientError as error:
+        return f"the scrub has failed: {error}"

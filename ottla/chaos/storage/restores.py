@@ -151,7 +151,9 @@ class RestoreCheck:
         partitions = TransactionTopics(self._topic, len(self._scenario.transactions.processors)).partitions
         contents = {where: await read_partition(bootstrap, *where, LIMIT_S) for where in partitions}
         for transaction in history.of_type(TransactionOp):
-            present = {_is_present(write, contents[write.topic, write.partition]) for write in transaction.writes} - {None}
+            present = {_is_present(write, contents[write.topic, write.partition]) for write in transaction.writes} - {
+                None
+            }
             if len(present) > 1:
                 return f"only a part of {transaction} is present"
             if True in present and transaction.status == "fail":
@@ -165,5 +167,7 @@ def _is_present(write: TransactionWrite, content: Content) -> bool | None:
     """Return whether a partition has a record. None if it lacks one that may have been deleted or compacted."""
     if any(value == write.value.encode() for _, value in content.entries.values()):
         return True
-    is_replaced = any(key == write.key.encode() and offset > write.offset for offset, (key, _) in content.entries.items())
+    is_replaced = any(
+        key == write.key.encode() and offset > write.offset for offset, (key, _) in content.entries.items()
+    )
     return None if write.offset < content.start or (write.key and is_replaced) else False

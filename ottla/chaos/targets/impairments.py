@@ -232,6 +232,10 @@ class _ImpairedFile:
         self._disk.require_readable(self.file.path)
         return self.file.read(position, length)
 
+    def read_uncached(self, position: int, length: int) -> memoryview:
+        self._disk.require_readable(self.file.path)
+        return self.file.read_uncached(position, length)
+
     def read_cached(self, position: int, length: int) -> memoryview:
         self._disk.require_readable(self.file.path)
         return self.file.read_cached(position, length)

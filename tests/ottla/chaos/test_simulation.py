@@ -13,6 +13,7 @@ import pytest
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
+from ottla.chaos.faults import replicas
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.scenario import (
     AppWorkload,
@@ -26,6 +27,7 @@ from ottla.chaos.scenario import (
 )
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
+from ottla.chaos.storage.restores import NO_MORE_BACKUPS
 from ottla.chaos.targets.simulated import _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
@@ -37,22 +39,7 @@ pytestmark = pytest.mark.level("ci")
 LIGHT = Workload(partitions=1, rate=4, producers=("grpc",), consumers=(), groups=(("grpc",),))
 
 
-@pytest.mark.parametrize(
-    "kind",
-    [
-        each
-        for each in KINDS
-        if each
-        not in (
-            "rolling-upgrade",
-            "memory-pressure",
-            "rot",
-            "damage-at-restart",
-            "damage-at-outage",
-            "read-errors",
-        )
-    ],
-)
+@pytest.mark.parametrize("kind", [each for each in KINDS if each not in ("rolling-upgrade", "memory-pressure")])
 def test_a_fault_takes_effect_on_every_role(kind: str) -> None:
     # The other nodes have no clients to respond to.
     roles = ("leader", "coordinator", *(() if kind.endswith("-responses") else ("follower", "controller")))
@@ -86,7 +73,7 @@ def test_records_survive_faults_and_restores(seed: int) -> None:
     assert [verdict.checks[name] for name in ("wrong-read", "wrong-restore")] == [0, 0]
 
 
-@pytest.mark.parametrize("name", ["slow-disk"])
+@pytest.mark.parametrize("name", ["damaged-outage", "repair", "slow-disk"])
 def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     scenario = load_scenario(name, seed=0)
     verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
@@ -99,6 +86,27 @@ def test_the_checks_of_a_slow_node_can_fail(detects: str, anomaly: str) -> None:
     scenario = load_scenario("slow-disk", seed=0, node_config={"slow.broker.detection.enable": detects})
     verdict = simulate_scenario(replace(scenario, workload=LIGHT, guarantees=Guarantees(no_slow_nodes=True))).verdict
     assert {found.name for found in verdict.anomalies} == {anomaly}
+
+
+def test_an_idle_cluster_that_writes_metadata_fails(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(NO_MORE_BACKUPS, "backup.interval.ms", "4000")
+    verdict = simulate_scenario(
+        ChaosScenario(
+            seconds=1,
+            node_config={"remote.storage.url": "s3://bucket"},
+            workload=LIGHT,
+            simulator=SimulatorOptions(),
+            guarantees=Guarantees(recovery_seconds=5),
+        )
+    ).verdict
+    assert "the idle cluster wrote" in verdict.explanation
+
+
+def test_damage_that_the_scrub_misses_is_found_in_the_files(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(replicas, "scrub_problem", AsyncMock(return_value=""))
+    rule = FaultRule(("rot",), ("follower",), at=1, files="chaos-0/*")
+    scenario = ChaosScenario(seconds=2, workload=LIGHT, faults=(rule,), guarantees=Guarantees(recovery_seconds=5))
+    assert "its files lack" in simulate_scenario(scenario).verdict.explanation
 
 
 def test_an_app_and_transactions_run_together() -> None:
