@@ -63,8 +63,8 @@ class BrokerLease:
         """Runs when the broker has a new broker epoch."""
         clock.on_compared.add(self.renew_soon)
         self.is_only_voter: Callable[[], bool] = lambda: False
-        self.has_damage: Callable[[], bool] = lambda: False
         """Returns whether this node is the active controller of a quorum without other voters."""
+        self.has_damage: Callable[[], bool] = lambda: False
         self._controller = controller
         self._incarnation = incarnation
         self._metadata = metadata

@@ -385,7 +385,8 @@ class ReplicaFetcher:
             following.waits_for_room = True
             self._begin_again_later(following, DISK_FULL_PAUSE_S)
         except LogOfflineError as error:
-            self.unfollow(partition.identity)
+            if self._following.get(partition.identity) is following:
+                self.unfollow(partition.identity)
             partition.went_offline(error)
         except OttlaError as error:
             # The follower retries soon; the error is logged again only when it changes.
@@ -396,6 +397,8 @@ class ReplicaFetcher:
 
     def _begin_again_later(self, following: _Following, pause_s: float) -> None:
         """Unsubscribe and retry later: after a refused batch, the following ones would leave a gap in the log."""
+        if self._following.get(following.partition.identity) is not following:
+            return
         if following.number:
             del self._by_number[following.number]
             self._to_unsubscribe.append(following.number)

@@ -405,17 +405,18 @@ class ReplicaManager:
         high_watermark = self._high_watermarks.stored_offset(identity)
         partition = Partition(identity, topic, opened, self.node_id, self.disk_guard, high_watermark)
         partition.unconfirmed_end = self._unconfirmed.pop(opened, 0)
-        partition.on_offline.add(partial(self._offline, identity))
+        partition.on_offline.add(partial(self._offline, partition))
         opened.repair.on_damage.add(partial(self.on_damage.run, partition))
         self.partitions[identity] = partition
         self._by_log[opened] = partition
         if opened.repair.is_needed:
             self.on_damage.run(partition)
 
-    def _offline(self, identity: TopicIdPartition) -> None:
+    def _offline(self, partition: Partition) -> None:
         """Report the failure so that other brokers take over leadership. The next start checks the log (bugs.md S1)."""
-        partition = self.partitions.get(identity)
-        if partition is None:
+        identity = partition.identity
+        if self.partitions.get(identity) is not partition:
+            # A late reader has met the closed log of a replica that was removed or replaced.
             return
         log.error(
             "replica is offline until this node is restarted: its disk failed",

@@ -174,10 +174,13 @@ def test_an_in_sync_replica_leaves_the_isr_before_it_copies_again() -> None:
             cluster.node(1).disk.evict(1.0)
             broker = cluster.node(2).broker
             assert broker is not None
-            broker.replicas.copy_again(cluster.replica_on(2).identity, "a test")
+            old = cluster.replica_on(2)
+            broker.replicas.copy_again(old.identity, "a test")
             await until(lambda: cluster.folders(2, "-replaced"), LIMIT_S, "a new copy")
             await asyncio.sleep(0.5)
             assert (cluster.registration.isr, cluster.registration.elr) == ((1,), ())
             await cluster.until_in_sync()
+            old.went_offline(OSError("a late reader has met the closed log"))
+            assert broker.lease.in_service
 
     simulate(run())

@@ -105,8 +105,9 @@ async def test_an_upload_that_was_not_committed_is_repeated_and_does_not_stop_re
         await tier(cluster, 20)
         cluster.stores.is_down, before = True, cluster.objects()
         await cluster.fill(range(20, 60))
-        cluster.stores.is_down, cluster.stores.latency_s = False, 1.0
+        cluster.stores.is_down, cluster.stores.latency_s = False, 4.0
         await until(lambda: cluster.objects() != before, LIMIT_S, "an object")
+        assert cluster.replica().uploaded_offset == 20, "the store's response is still on its way"
         await cluster.kill(cluster.leader(TOPIC).node_id)
         cluster.stores.latency_s = 0.01
         await cluster.until_remote(60)
