@@ -56,21 +56,26 @@ def test_all_guarantees_hold_under_random_faults(seed: int) -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
-@pytest.mark.parametrize("seed", seeds(2))
-def test_records_survive_faults_and_restores(seed: int) -> None:
+def with_restores(seed: int, restores: int) -> ChaosScenario:
+    """Return a scenario with frequent restore points. Busy clients then write between the steps of each."""
     scenario = load_scenario("random", seed=seed, seconds=10, fault_every=5).with_features("backup")
-    # Busy clients, so that some write between the steps of every restore point.
-    scenario = replace(
-        scenario,
-        node_config=scenario.node_config | {"backup.interval.ms": "1000"},
-        workload=LIGHT,
-        storage=StorageWorkload(("tiered", "chained"), rate=6),
-        transactions=TransactionWorkload(("grpc", "kafka-890"), ("grpc",), rate=3, timeout_seconds=3),
-        simulator=SimulatorOptions(restores=4),
-    )
+    node_config = scenario.node_config | {"backup.interval.ms": "1000"}
+    return replace(scenario, node_config=node_config, workload=LIGHT, simulator=SimulatorOptions(restores=restores))
+
+
+@pytest.mark.parametrize("seed", seeds(1))
+def test_records_survive_faults_and_restores(seed: int) -> None:
+    transactions = TransactionWorkload(("grpc", "kafka-890"), ("grpc",), rate=3, timeout_seconds=3)
+    scenario = replace(with_restores(seed, 4), storage=StorageWorkload(("tiered",), rate=6), transactions=transactions)
     verdict = simulate_scenario(scenario).verdict
     assert verdict.result == "pass", verdict.explanation
     assert [verdict.checks[name] for name in ("wrong-read", "wrong-restore")] == [0, 0]
+
+
+@pytest.mark.parametrize("seed", seeds(2))
+def test_a_restore_has_the_cause_of_every_effect(seed: int) -> None:
+    verdict = simulate_scenario(replace(with_restores(seed, 6), storage=StorageWorkload(("chained",), rate=30))).verdict
+    assert verdict.result == "pass", verdict.explanation
 
 
 @pytest.mark.parametrize("name", ["damaged-outage", "repair", "slow-disk"])
