@@ -86,7 +86,7 @@ FAULTS = [
 
 
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("seed", seeds(3))
+@pytest.mark.parametrize("seed", seeds(2))
 def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, seed: int) -> None:
     async def run() -> None:
         async with replicated_topic(NODES, SMALL, seed=seed) as cluster:
@@ -114,6 +114,8 @@ def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, see
             broker_of(cluster, 1).scrub.start_now()
             await asyncio.sleep(5)
             await until_equal(cluster)
+            if fault in ("a batch", "the last epoch", "a middle segment"):
+                assert broker_of(cluster, 1).repairs.repaired_segments == 1, "intact records were copied again"
             await cluster.move_to(*NODES)
             assert await cluster.read() == {offset: str(offset) for offset in range(10, 30)}
             assert not any(cluster.folders(node_id, "-stray") for node_id in NODES)

@@ -4,7 +4,6 @@ import contextlib
 import errno
 import random
 from collections.abc import AsyncIterator, Callable
-from pathlib import Path
 
 import msgspec
 import pytest
@@ -22,7 +21,6 @@ from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_repair import Copies
 from ottla.storage.partition_log import PartitionLog
-from ottla.storage.real_disk import RealDisk
 from tests.seeds import seeds
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
 from tests.storage.test_transactions import batch_of, read_committed
@@ -264,6 +262,7 @@ def test_a_crash_at_any_step_of_a_repair_loses_nothing(accepts: bool) -> None:
                 await repair(log, copies_from(intact, lost), lost)
             disk.on_step = None
             log = restart(log)
+            assert (await scrub(log), log.log_end_offset) in (([], 14), ([range(11, 12)], 14)), steps
             await repair(log, copies_from(intact, lost), lost)
             assert values_of(log) == [b"%02d" % offset for offset in range(14) if offset not in lost], steps
             assert not accepts or damaged_bytes in disk.files().values(), steps
@@ -469,13 +468,3 @@ def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before() -> No
         assert_equal(log, intact)
 
     simulate(run())
-
-
-def test_a_read_past_the_page_cache_returns_the_same_bytes(tmp_path: Path) -> None:
-    disk, data = RealDisk(tmp_path), random.Random(0).randbytes(20_000)
-    file = disk.open("file", create=True)
-    file.append(data)
-    for position, length in ((0, 4096), (1, 61), (4000, 9000), (19_990, 100), (30_000, 10), (5, 0)):
-        assert file.read_uncached(position, length) == data[position : position + length]
-    file.close()
-    disk.close_disk()

@@ -120,6 +120,7 @@ def test_the_name_of_a_group_cannot_extend_a_recommended_command() -> None:
         (NodeVitals(certificate_expiry_ms=NOW_MS - 1), [("critical", "A certificate of node 1 has expired.")]),
         (NodeVitals(open_files=900, open_files_max=-1), []),
         (NodeVitals(lost_logs=2), [("critical", "Node 1 has lost 2 logs.")]),
+        (NodeVitals(damaged_replicas=1), [("critical", "Node 1 has 1 damaged replica.")]),
     ],
 )
 def test_problems_of_a_node(status: NodeVitals, expected: list[tuple[str, str]]) -> None:
