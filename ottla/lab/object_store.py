@@ -11,7 +11,7 @@ from typing import TypeVar
 from ottla.clock import wall_ms
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
 from ottla.cluster.object_storage.chains import object_format
-from ottla.cluster.object_storage.leaders import uploads
+from ottla.cluster.object_storage.leaders import scheduler, uploads
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 T = TypeVar("T")
@@ -20,6 +20,8 @@ LATE_S = 10.0
 _SMALL_LIMITS = {
     (uploads, "CHUNK_BYTES"): 400,
     (uploads, "OBJECT_BYTES"): 1000,
+    (scheduler, "OBJECT_COST_BYTES"): 32,
+    (scheduler, "WASTE_BYTES_MIN"): 500,
     (object_format, "FAN_OUT"): 3,
     (restore_points, "COLLECTION_INTERVAL_MS"): 4000,
     (garbage_collection, "MIN_AGE_MS"): 20_000,
