@@ -32,8 +32,10 @@ class Reassign(FaultKind):
         layouts, loop = observer.layouts, asyncio.get_running_loop()
         partition = max(layouts, key=lambda each: (layouts[each].leader == node, node in layouts[each].replicas))
         before = layouts[partition].replicas
-        spare = [each for each in injection.target.ids if each not in before]
         leaving = node if node in before else before[0]
+        # A partition may have only one replica on each host.
+        taken = {other for host in observer.hosts if {*host} & ({*before} - {leaving}) for other in host}
+        spare = [other for other in injection.target.ids if other not in (*before, *taken)]
         moved = (*(each for each in before if each != leaving), *spare[:1])
         await self._move(injection, partition, moved)
         await injection.hold()
@@ -109,9 +111,12 @@ class RemoveVoter(FaultKind):
     needs_own_cluster = True
 
     async def apply_fault(self, injection: Injection) -> str:
-        admin, node = Admin(injection.target.grpc), injection.nodes[0]
-        # Of the nodes of a host, only the first votes.
-        node = next((host[0] for host in injection.observer.hosts if node in host), node)
+        node = injection.nodes[0]
+        if any(node in host[1:] for host in injection.observer.hosts):
+            await injection.perform("stop")
+            await injection.perform("start")
+            return f"node {node} does not vote, so it was only restarted"
+        admin = Admin(injection.target.grpc)
         try:
             await _retry_request(injection, lambda: admin.remove_voter(node), ErrorCode.VOTER_NOT_FOUND)
             await injection.hold()

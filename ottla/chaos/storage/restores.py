@@ -56,6 +56,7 @@ class RestoreCheck:
         self._recorder = recorder
         self._rng = random.Random(f"{scenario.seed} restores")
         self._points: list[pb.RestorePoint] = []
+        self._last_key = ""
 
     async def end_backups(self) -> None:
         """Write the last restore point, and verify those that were written while clients were working."""
@@ -63,7 +64,7 @@ class RestoreCheck:
         async with Admin(self._source.grpc) as admin:
             try:
                 await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=NO_MORE_BACKUPS)
-                await admin.create_restore_point(LIMIT_S)
+                self._last_key = (await admin.create_restore_point(LIMIT_S)).key
                 points = (await admin.restore_points()).restore_points
                 self._points = [point for point in points if point.time_ms > self._wall_ms(history.ready_at)]
                 for point in self._points:
@@ -122,7 +123,7 @@ class RestoreCheck:
         history = History(self._recorder.events)
         # A restore point has the time of the controller's clock. The last one was written after all faults.
         has_wrong_time = any(fault.kind.startswith("clock-") for fault in history.faults)
-        time_ms = -math.inf if has_wrong_time and point != self._points[-1] else point.time_ms
+        time_ms = -math.inf if has_wrong_time and point.key != self._last_key else point.time_ms
         async for problem in self._storage.problems(bootstrap, time_ms, LIMIT_S):
             yield problem
         for partition in range(self._scenario.workload.partitions):
