@@ -4,13 +4,23 @@ import asyncio
 import itertools
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from ottla.chaos.checkers.anomaly import CHECKS
 from ottla.chaos.clients.simulated_kafka.consumer import SimKafkaConsumer
-from ottla.chaos.scenario import AppWorkload, ChaosScenario, FaultRule, Guarantees, TransactionWorkload, Workload
+from ottla.chaos.scenario import (
+    AppWorkload,
+    ChaosScenario,
+    FaultRule,
+    Guarantees,
+    SimulatorOptions,
+    StorageWorkload,
+    TransactionWorkload,
+    Workload,
+)
 from ottla.chaos.simulation import simulate_scenario
 from ottla.client.errors import ClientError
 from ottla.client.producer import Producer
@@ -19,6 +29,7 @@ from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.consumer import reconciliation
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.pending_offsets import PendingOffsets
+from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition
@@ -26,8 +37,10 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.transactions.coordinator import TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.requests import InitProducer
+from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.soft_state import health_judge
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.disk import SimDisk
 from ottla.lab.pausable_loop import NODE
@@ -67,6 +80,18 @@ TRANSACTIONS = ChaosScenario(
 )
 LATE_REQUESTS = replace(TRANSACTIONS, transactions=replace(PROCESSORS, rate=100, late_requests=0.4))
 ZOMBIES = replace(TRANSACTIONS, transactions=replace(PROCESSORS, endings={"zombie": 1}))
+SLOW_DISK = replace(
+    FAILOVER, seconds=4, faults=(FaultRule(("slow-disk",), ("leader",), 15, at=1, amount=3, lasting=True),)
+)
+ROT = replace(FAILOVER, faults=(FaultRule(("rot",), ("follower",), at=2, files="chaos-0/*"),), guarantees=Guarantees(5))
+BACKUP = ChaosScenario(
+    seconds=3,
+    node_config={"remote.storage.url": "s3://bucket", "backup.interval.ms": "1000"},
+    workload=CLIENTS,
+    storage=StorageWorkload(("compacted",)),
+    simulator=SimulatorOptions(restores=1),
+)
+SEEDS_MAX = 12
 
 Bug = Callable[[pytest.MonkeyPatch], None]
 BUGS: dict[Bug, tuple[ChaosScenario, set[str]]] = {}
@@ -257,6 +282,35 @@ def the_leader_refuses_records_for_eight_seconds(patch: pytest.MonkeyPatch) -> N
     wrap(patch, Partition, "append_as_leader", append)
 
 
+@found_by(SLOW_DISK, "no-adaptation")
+def no_node_is_ever_slow(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(health_judge, "_slowness", lambda _: ())
+
+
+@found_by(replace(QUIET, guarantees=Guarantees(5, no_slow_nodes=True)), "judged-slow")
+def a_healthy_node_counts_as_slow(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(health_judge, "_slowness", lambda _: [Degradation(2, Reason.SLOW_RESPONSES)])
+
+
+@found_by(ROT, "unrepaired")
+def damage_is_never_repaired(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(Repairs, "run_repairs", lambda _: asyncio.Event().wait())
+
+
+@found_by(replace(QUIET, storage=StorageWorkload(("trimmed",))), "wrong-read")
+def a_lookup_by_time_finds_nothing(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(PartitionLog, "offset_for_timestamp", AsyncMock(return_value=None))
+
+
+@found_by(BACKUP, "wrong-restore")
+def a_restore_changes_values(patch: pytest.MonkeyPatch) -> None:
+    def append(original: Any, partition: Partition, batches: bytes, *args: Any) -> None:
+        records = [record._replace(value=b"garbage") for record in decode_batches(batches)]
+        original(partition, b"".join(map(batch_of, records)) if "compacted" in partition.topic else batches, *args)
+
+    wrap(patch, Partition, "append_restored", append)
+
+
 @found_by(TRANSACTIONS, "G1a", "G1c")
 def readers_pass_the_last_stable_offset(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(Partition, "last_stable_offset", Partition.high_watermark)
@@ -320,15 +374,23 @@ def a_new_producer_shares_the_epoch_of_the_old_one(patch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.parametrize("bug", BUGS)
-def test_a_bug_is_reported(bug: Bug, monkeypatch: pytest.MonkeyPatch) -> None:
-    scenario, expected = BUGS[bug]
-    if scenario not in PASSED_WITHOUT_BUG:
-        verdict = simulate_scenario(scenario).verdict
-        assert verdict.result == "pass", verdict.explanation
-        PASSED_WITHOUT_BUG.append(scenario)
-    bug(monkeypatch)
-    verdict = simulate_scenario(scenario).verdict
-    assert {name for name, count in verdict.checks.items() if count} >= expected, verdict.explanation
+def test_a_bug_is_reported(bug: Bug) -> None:
+    """Some bugs need a race, which only some seeds have."""
+    template, expected = BUGS[bug]
+    reported: set[str] = set()
+    for seed in range(SEEDS_MAX):
+        scenario = replace(template, seed=seed)
+        with pytest.MonkeyPatch.context() as patch:
+            bug(patch)
+            new = {name for name, count in simulate_scenario(scenario).verdict.checks.items() if count} - reported
+        if new & expected and scenario not in PASSED_WITHOUT_BUG:
+            verdict = simulate_scenario(scenario).verdict
+            assert verdict.result == "pass", verdict.explanation
+            PASSED_WITHOUT_BUG.append(scenario)
+        reported |= new
+        if reported >= expected:
+            return
+    pytest.fail(f"no seed reports {expected - reported}")
 
 
 def test_every_checker_has_a_bug() -> None:
