@@ -14,6 +14,7 @@ from ottla.cluster.peers.raft_links import PING
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.degradation import Measurements
+from ottla.kraft.metadata.records import RELAY_LEVEL
 from ottla.kraft.metadata.soft_state.health_judge import BROKEN_ROUND_TRIP_MS, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS
 from ottla.kraft.metadata_cache import Metadata
 from ottla.node_log import get_logger
@@ -118,6 +119,13 @@ class HealthMonitor:
     def last_sync_s(self, within_s: float) -> float:
         """Return how long the last sync of one byte took; 0 if none has ended within this time."""
         return self._syncs.last_ms(self._now_ms() - int(1000 * within_s)) / 1000
+
+    def find_relay(self, node_id: int) -> int | None:
+        """Return the broker that relays requests to a node while the link to it is bad, otherwise None."""
+        health, image = self._lease.health, self._metadata.image
+        if not health.degradations or image.metadata_level < RELAY_LEVEL:
+            return None
+        return health.present().relay(self._driver.node_id, node_id, filter(self._is_live_peer, image.brokers))
 
     async def run_measurements(self) -> None:
         """Run until cancelled."""

@@ -313,6 +313,7 @@ class Broker:
         self.health_monitor = HealthMonitor(
             disk, network, self.addresses, self.metadata, self.driver, self.replicas, self.lease, self.clock
         )
+        self.rpc.find_relay = self.health_monitor.find_relay
         self.disk_stalls = DiskStallDetector(self.driver, self.replicas.group_commit, self.lease, self.health_monitor)
         config = DynamicConfig(self.node_id, self.metadata, self.config.static)
         self.repairs = Repairs(self.replicas, self.directory, self.follower, self.metadata, self.rpc)

@@ -8,11 +8,15 @@
 `call_target` finds the node, here the coordinator of a group, and retries until it has answered. A caller whose request
 changes between attempts calls `call_target_once` from `retry_with_backoff`. `call` sends one request to a given node. A
 request to the node itself calls the handler directly.
+
+While the link to a node is broken or slow, a third node relays the requests that clients cause. Without that, a
+transaction would stop if its coordinator could not reach the leader of one of its partitions.
 """
 
 import asyncio
+from collections.abc import Callable
 from functools import partial
-from typing import Any, Generic, Protocol, TypeVar
+from typing import Annotated, Any, Generic, Protocol, TypeVar
 
 import msgspec
 
@@ -20,7 +24,7 @@ from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, TrafficClass
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.errors import InvalidRequestError, Refusal
+from ottla.kraft.metadata.errors import InvalidRequestError, MetadataError, Refusal
 
 ATTEMPT_S = 2.0
 """The usual timeout of one attempt: after it, another node may be the target."""
@@ -75,6 +79,18 @@ class _RpcReply(msgspec.Struct, frozen=True, array_like=True):
 _rpc_replies = msgspec.msgpack.Decoder(_RpcReply)
 
 
+class RelayRequest(msgspec.Struct, frozen=True, array_like=True):
+    """An encoded request for another node. The reply is that node's encoded answer."""
+
+    node_id: int
+    method: str
+    data: bytes
+    timeout_s: Annotated[float, msgspec.Meta(le=86_400)]
+
+
+RELAY: RpcMethod[RelayRequest, bytes] = RpcMethod("Relay", RelayRequest, bytes, TrafficClass.CLIENTS)
+
+
 class PeerRpc:
     """Sends requests to other nodes by their ids, and knows the handlers of this node."""
 
@@ -84,6 +100,9 @@ class PeerRpc:
         self._addresses = addresses
         self.endpoints: dict[str, RpcEndpoint[Any, Any]] = {}
         """The endpoint of each method, by name."""
+        self.find_relay: Callable[[int], int | None] = lambda _: None
+        """Returns the node that relays requests to a node; None if they go directly."""
+        self._relays = self.register(RELAY, self)
 
     def register(
         self,
@@ -101,12 +120,28 @@ class PeerRpc:
 
     async def send(self, node: int | Peer, method: RpcMethod[Any, Any], request: object, timeout_s: float) -> bytes:
         """Return another node's reply. Raises PeerGoneError if there is none, for any reason."""
+        data = msgspec.msgpack.encode(request)
+        if isinstance(node, Peer) or method.traffic is TrafficClass.CONTROL or (relay := self.find_relay(node)) is None:
+            return await self._send_directly(node, method.name, data, timeout_s, method.traffic)
+        try:
+            return await self._relays.call(relay, RelayRequest(node, method.name, data, timeout_s), timeout_s)
+        except MetadataError as error:
+            raise PeerGoneError(f"node {relay} could not relay a request to node {node}: {error}") from error
+
+    async def handle_rpc(self, request: RelayRequest) -> bytes:
+        """Relay a request. It is never relayed twice. Raises PeerGoneError."""
+        return await self._send_directly(
+            request.node_id, request.method, request.data, request.timeout_s, RELAY.traffic
+        )
+
+    async def _send_directly(
+        self, node: int | Peer, method: str, data: bytes, timeout_s: float, traffic: TrafficClass
+    ) -> bytes:
         peer = node if isinstance(node, Peer) else self._addresses.find(node)
         if peer is None:
             raise PeerGoneError("it has no leader" if node == -1 else f"node {node} has no address")
         try:
-            data = msgspec.msgpack.encode(request)
-            return await self._network.call(peer, method.name, data, timeout_s, method.traffic)
+            return await self._network.call(peer, method, data, timeout_s, traffic)
         except PeerRefusedError as error:
             raise PeerGoneError(str(error)) from error
 

@@ -3,7 +3,7 @@
 Heartbeats carry the measurements, and their replies the conclusion. `soft_state/health_judge.py` decides.
 """
 
-from collections.abc import Container, Mapping
+from collections.abc import Container, Iterable, Mapping
 from enum import Enum
 from typing import Annotated
 
@@ -99,6 +99,13 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
         """Return the brokers whose links to this one are broken or slow."""
         ends = (end for fault in self.degradations if node_id in fault.nodes for end in fault.nodes)
         return frozenset(ends) - {node_id}
+
+    def relay(self, source: int, target: int, brokers: Iterable[int]) -> int | None:
+        """Return a broker with good links to both ends of a bad link, if possible a healthy one. Otherwise None."""
+        if target not in self.unreachable_from(source):
+            return None
+        candidates = set(brokers) - self.unreachable_from(source) - self.unreachable_from(target)
+        return min(candidates - self.brokers() or candidates, default=None)
 
 
 HEALTHY = Health()

@@ -29,6 +29,8 @@ HOSTS_LEVEL = 3
 """The first level at which a registration names the broker's host."""
 OBJECT_STORAGE_LEVEL = 3
 """The first level with backups and tiered storage."""
+RELAY_LEVEL = 3
+"""All brokers can relay requests past a broken link."""
 LATEST_METADATA_LEVEL = 3
 
 NO_LEADER = -1

@@ -7,22 +7,23 @@ from statistics import median
 from ottla.chaos.checkers.anomaly import Anomaly
 from ottla.chaos.checkers.consumers import first_deliveries
 from ottla.chaos.checkers.host import host_delay_s
-from ottla.chaos.history import ClientStarted, FaultInjected, History, SendOp
+from ottla.chaos.history import ClientStarted, FaultInjected, History, SendOp, TransactionOp
 from ottla.chaos.scenario import ADAPTATION_S, BASELINE_S
 
 FACTOR, SLACK_S = 3, 0.5
 """A latency is normal up to FACTOR times the median before the fault, plus SLACK_S for a change of the leader."""
 DELIVERY_SLACK_S = 2.0
 """How much later than its acknowledgement a consumer may receive a record."""
+GROUP_DELIVERY_SLACK_S = 12.0
+"""The same for a group, which may have to wait for a rebalance."""
+TRANSACTION_S = 3.0
+"""How long a transaction that is meant to commit may take."""
 
 
 def check_adaptation(history: History) -> Iterator[Anomaly]:
-    """Find the slowest acknowledgement and the slowest delivery of each lasting fault, if they are not normal.
-
-    Groups are not judged, because a rebalance takes seconds without any fault.
-    """
-    consumers = {client.client for client in history.of_type(ClientStarted) if client.reads and not client.group}
-    deliveries = {name: times for name, times in first_deliveries(history).items() if name in consumers}
+    """Find the slowest acknowledgement, delivery and transaction of each lasting fault, if they are not normal."""
+    groups = {client.group for client in history.of_type(ClientStarted)}
+    deliveries = first_deliveries(history)
     for fault, before, during in _sends_around_faults(history):
         if not before or not during:
             continue
@@ -39,13 +40,37 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
         for name, times in deliveries.items():
             waits = [(times.get(send.value, history.end) - send.time, send) for send in during if send.status == "ok"]
             waited_s, send = max(waits, key=lambda wait: wait[0], default=(0.0, slowest))
-            if waited_s > DELIVERY_SLACK_S:
+            slack_s = GROUP_DELIVERY_SLACK_S if name in groups else DELIVERY_SLACK_S
+            if waited_s > slack_s:
                 text = (
                     f"{send.time - fault.start:.1f} s after the start of the {fault}, {name} waited {waited_s:.2f} s "
                     f"for a record of partition {send.partition}"
                 )
-                host_explains = waited_s - host_delay_s(history, send.time, send.time + waited_s) <= DELIVERY_SLACK_S
+                host_explains = waited_s - host_delay_s(history, send.time, send.time + waited_s) <= slack_s
                 yield Anomaly("no-adaptation", send.time, text, (fault, send), host_explains)
+        yield from _slow_transactions(history, fault)
+
+
+def _slow_transactions(history: History, fault: FaultInjected) -> Iterator[Anomaly]:
+    """Yield an anomaly for each processor that commits nothing for too long, although it tries."""
+    tries_since: dict[str, float] = {}
+    reported: set[str] = set()
+    for transaction in history.of_type(TransactionOp):
+        client = transaction.client
+        start = max(tries_since.pop(client, transaction.start), fault.start + ADAPTATION_S)
+        end = min(transaction.time, fault.time - 1)
+        if transaction.ending != "commit":
+            continue
+        if transaction.status != "ok":
+            tries_since[client] = start
+        if end - start > TRANSACTION_S and client not in reported:
+            reported.add(client)
+            text = (
+                f"{start - fault.start:.1f} s after the start of the {fault}, {client} could not commit a transaction "
+                f"for {end - start:.2f} s"
+            )
+            host_explains = end - start - host_delay_s(history, start, end) <= TRANSACTION_S
+            yield Anomaly("no-adaptation", start, text, (fault, transaction), host_explains)
 
 
 def doubts_about_adaptation(history: History) -> Iterator[str]:

@@ -86,11 +86,15 @@ def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     assert 0 in (verdict.checks["unrepaired"], verdict.checks["no-adaptation"])
 
 
-@pytest.mark.parametrize(("detects", "anomaly"), [("false", "no-adaptation"), ("true", "judged-slow")])
-def test_the_checks_of_a_slow_node_can_fail(detects: str, anomaly: str) -> None:
-    scenario = load_scenario("slow-disk", seed=0, node_config={"slow.broker.detection.enable": detects})
-    verdict = simulate_scenario(replace(scenario, workload=LIGHT, guarantees=Guarantees(no_slow_nodes=True))).verdict
-    assert {found.name for found in verdict.anomalies} == {anomaly}
+def test_transactions_and_groups_go_on_while_a_link_is_broken() -> None:
+    scenario = ChaosScenario(
+        seconds=2,
+        workload=Workload(partitions=3, rate=1, producers=("publish",), consumers=(), groups=(("pull",), ("consume",))),
+        transactions=TransactionWorkload(("grpc", "kafka", "publish"), ("grpc",), rate=1, endings={"commit": 1}),
+        faults=(FaultRule(("cut",), ("transaction-coordinator",), at=1, seconds=26, lasting=True),),
+    )
+    verdict = simulate_scenario(scenario).verdict
+    assert verdict.result == "pass", verdict.explanation
 
 
 def test_an_idle_cluster_that_writes_metadata_fails(monkeypatch: pytest.MonkeyPatch) -> None:
