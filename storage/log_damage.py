@@ -13,7 +13,7 @@ from ottla.storage.segment import Segment
 class LogDamage:
     """The damage of one log. `start_offset` is always the log's local start: damage before it affects nobody."""
 
-    __slots__ = ("_segments", "_suspects", "incomplete_from", "is_repairable", "on_change")
+    __slots__ = ("_segments", "_suspects", "has_lost_checkpoint", "incomplete_from", "is_repairable", "on_change")
 
     def __init__(self) -> None:
         self._segments: dict[Segment, None] = {}
@@ -21,6 +21,8 @@ class LogDamage:
         self._suspects: set[Segment] = set()
         self.incomplete_from: int | None = None
         """The producer states and leader epochs lack damaged batches from this offset on."""
+        self.has_lost_checkpoint = False
+        """Whether the checkpoint was unreadable at the start. The log may then have records that were deleted."""
         self.is_repairable = True
         """False while no replica is known to have the damaged records. Clients then do not retry."""
         self.on_change: Callbacks[()] = Callbacks()

@@ -50,6 +50,7 @@ class _Recovery(msgspec.Struct):
     now_ms: int
     repairable: bool
     saved: LogCheckpoint | None = None
+    has_lost_checkpoint: bool = False
     recovery_point: int = 0
     sequence: int = 0
     """That of the newest segment that the log ever had."""
@@ -140,6 +141,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
     )
     for segment in segments:
         state.damage.note_check(segment)
+    state.damage.has_lost_checkpoint = run.has_lost_checkpoint
     if saved is not None:
         state.metadata_level = max(state.metadata_level, saved.metadata_level)
         state.damage.incomplete_from = saved.incomplete_from
@@ -163,6 +165,7 @@ def _find_segments(run: _Recovery) -> tuple[list[SegmentName], int]:
     except UnreadableFileError as error:
         if not run.repairable:
             raise
+        run.has_lost_checkpoint = True
         run.notes.append(f"{error}; the whole log was read instead")
     missing = _missing_first_segment(run, live[0], names)
     live, names = missing + live, missing + names

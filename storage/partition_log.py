@@ -110,6 +110,11 @@ class PartitionLog:
         """Whether the log knows of damage inside it that is not repaired yet."""
         return self._state.damage.incomplete_from is not None or bool(self.repair.damaged_offsets())
 
+    @property
+    def has_lost_checkpoint(self) -> bool:
+        """Whether the checkpoint was unreadable when the log was opened."""
+        return self._state.damage.has_lost_checkpoint
+
     def require_complete(self) -> None:
         """Raise LogDamagedError if damage hides producers or leader epochs."""
         self._state.require_complete()

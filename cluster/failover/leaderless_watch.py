@@ -99,7 +99,11 @@ class LeaderlessWatch:
             message = f"node {self._incarnation.node_id} has older metadata than the controller"
             raise UnknownLeaderEpochError(message) from None
         logs = [self._directory.get(str(topic_id), number) for topic_id, number in request.partitions]
-        damaged = [index for index, opened in enumerate(logs) if opened is not None and opened.is_damaged]
+        damaged = [
+            index
+            for index, opened in enumerate(logs)
+            if opened is not None and (opened.is_damaged or opened.has_lost_checkpoint)
+        ]
         return LogEnds(self._incarnation.broker_epoch, [_log_end(opened) for opened in logs], damaged)
 
     async def watch_leaderless(self) -> None:

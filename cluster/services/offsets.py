@@ -40,7 +40,15 @@ class OffsetService:
 
     def __init__(self, partitions: ServedPartitions, remote: Callable[[], RemoteTier] | None = None) -> None:
         self._remote = remote
+        self._partitions = partitions
         self._find = partitions.find
+
+    async def confirm_leaders(self) -> None:
+        """Call this once before the lookups by time of a request.
+
+        A replaced leader would deny the records of its successor, and the client would then skip them.
+        """
+        await self._partitions.confirm_roles()
 
     async def find(
         self,

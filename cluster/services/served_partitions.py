@@ -38,6 +38,10 @@ class ServedPartitions:
         self._replicas.request_flush(partition)
         return self._replicas.group_commit.next_round if partition.log.needs_flush else None
 
+    async def confirm_roles(self) -> None:
+        """Wait until this broker knows of each leader that has replaced it before the call, or serves nothing."""
+        await self._lease.confirm_roles()
+
     def find(self, caller: Caller, request: str, topic: str, index: int) -> Partition:
         """Return a partition for a client. Raises AuthorizationError first and then the errors of `serve`: a client
         without the right must not learn whether the topic exists.

@@ -4,13 +4,16 @@ import asyncio
 
 import pytest
 
+from ottla.client.consumer import Consumer
+from ottla.client.records import TopicPartition
 from ottla.cluster.errors import OffsetNotAvailableError
 from ottla.cluster.replication import applied_metadata, high_watermarks
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
+from ottla.storage import log_checkpoint
 from tests.callers import ANYBODY
-from tests.simulation.brokers import TOPIC, controller_id
+from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.simulation.object_storage.backed_up import LIMIT_S, numbered
 from tests.simulation.one_partition import batch
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
@@ -163,5 +166,44 @@ def test_a_new_leader_does_not_deny_a_record_that_may_be_committed() -> None:
             assert isinstance(
                 (await find(ANYBODY, TOPIC, 0, OffsetQuery.TIMESTAMP, 2000)).error, OffsetNotAvailableError
             )
+
+    simulate(run())
+
+
+def test_a_replaced_leader_does_not_deny_a_record_of_its_successor() -> None:
+    """It still has its lease."""
+
+    async def run() -> None:
+        async with replicated_topic((1, 2, 3)) as cluster:
+            controller = controller_id(cluster) or 0
+            old, new = (node_id for node_id in cluster.ids if node_id != controller)
+            await cluster.move_to(old, new, controller)
+            await cluster.write("early", at_ms=1000)
+            async with Consumer(connect_clients(cluster)) as consumer:
+                where = TopicPartition(TOPIC, 0)
+                assert (await consumer.offsets({where: 1000}))[where].offset == 0
+                cluster.split(old, controller)
+                cluster.split(old, new)
+                await cluster.change_assignment(new, controller)
+                await until(lambda: cluster.replica_on(new).leader_epoch > cluster.replica_on(old).leader_epoch, 1, "")
+                await cluster.write("late", at_ms=2000)
+                assert (await consumer.offsets({where: 2000}))[where].offset == 1
+
+    simulate(run())
+
+
+def test_a_replica_that_has_forgotten_a_deletion_is_not_preferred() -> None:
+    async def run() -> None:
+        async with replicated_topic((1, 2, 3)) as cluster:
+            await cluster.fill(RECORDS)
+            assert (await cluster.leader(TOPIC, 0).delete_records.delete(ANYBODY, TOPIC, 0, 2)).error is None
+            await until(lambda: all(cluster.replica_on(node).start_offset == 2 for node in cluster.ids), 5, "the start")
+            for node_id in cluster.ids:
+                await cluster.replica_on(node_id).log.checkpoint()
+            await asyncio.gather(*map(cluster.kill, cluster.ids))
+            cluster.node(1).disk.flip_bit(f"{TOPIC}-0/{log_checkpoint.FILE_NAME}", 20)
+            await asyncio.gather(cluster.start(1), cluster.start(2))
+            await cluster.until_in_sync(1, 2)
+            assert cluster.replica_on(cluster.registration.leader).start_offset == 2
 
     simulate(run())

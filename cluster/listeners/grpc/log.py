@@ -79,6 +79,8 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
             isolation = isolation_of(request.isolation_level)
         except OttlaError as error:
             await abort(context, error)
+        if any(_SPECS.get(query.spec) is OffsetQuery.TIMESTAMP for query in request.queries):
+            await self._offsets.confirm_leaders()
         response = pb.ListOffsetsResponse()
         yield_budget = YieldBudget()
         caller = self._caller(context)

@@ -16,7 +16,6 @@ from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
-from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.records import TopicPartition
 from ottla.errors import ErrorCode
@@ -148,9 +147,7 @@ class StorageClients:
         """Look up an acknowledged record by its time, and read it. Raises ClientError."""
         where, written = TopicPartition(topic.name, 0), topic.records[offset]
         by_time = (await consumer.offsets({where: written.timestamp_ms}))[where].offset
-        # Until its lease ends, a replaced leader may answer for a log that ends before the record.
-        is_behind = by_time < 0 and (await consumer.offsets({where: OffsetSpec.LATEST}))[where].offset <= offset
-        if not 0 <= by_time <= offset and offset >= topic.start_max and not is_behind:
+        if not 0 <= by_time <= offset and offset >= topic.start_max:
             self._report(f"the lookup of the time of record {offset} of {topic.name} returned the offset {by_time}")
         consumer.assign([where], start=offset)
         try:

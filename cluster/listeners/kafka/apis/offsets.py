@@ -54,6 +54,8 @@ class KafkaOffsets:
 
     async def list_offsets(self, client: Client, request: ListOffsetsRequest) -> ListOffsetsResponse:
         """Answer ListOffsets."""
+        if any(partition.timestamp >= 0 for topic in request.topics for partition in topic.partitions):
+            await self._offsets.confirm_leaders()
         topics = []
         yield_budget = YieldBudget()
         for topic in request.topics:
