@@ -25,6 +25,7 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
     groups = {client.group for client in history.of_type(ClientStarted)}
     deliveries = first_deliveries(history)
     for fault, before, during in _sends_around_faults(history):
+        yield from _slow_transactions(history, fault)
         if not before or not during:
             continue
         normal_s = median(send.time - send.start for send in before)
@@ -48,28 +49,27 @@ def check_adaptation(history: History) -> Iterator[Anomaly]:
                 )
                 host_explains = waited_s - host_delay_s(history, send.time, send.time + waited_s) <= slack_s
                 yield Anomaly("no-adaptation", send.time, text, (fault, send), host_explains)
-        yield from _slow_transactions(history, fault)
 
 
 def _slow_transactions(history: History, fault: FaultInjected) -> Iterator[Anomaly]:
-    """Yield an anomaly for each processor that commits nothing for too long, although it tries."""
-    tries_since: dict[str, float] = {}
+    """Yield an anomaly for each processor that tries to commit for too long. Its pauses do not count."""
+    tried_s: dict[str, float] = {}
     reported: set[str] = set()
     for transaction in history.of_type(TransactionOp):
         client = transaction.client
-        start = max(tries_since.pop(client, transaction.start), fault.start + ADAPTATION_S)
-        end = min(transaction.time, fault.time - 1)
-        if transaction.ending != "commit":
+        start, end = max(transaction.start, fault.start + ADAPTATION_S), min(transaction.time, fault.time - 1)
+        if transaction.ending != "commit" or end < start or client in reported:
             continue
+        waited_s = tried_s.pop(client, 0.0) + end - start
         if transaction.status != "ok":
-            tries_since[client] = start
-        if end - start > TRANSACTION_S and client not in reported:
+            tried_s[client] = waited_s
+        if waited_s > TRANSACTION_S:
             reported.add(client)
             text = (
                 f"{start - fault.start:.1f} s after the start of the {fault}, {client} could not commit a transaction "
-                f"for {end - start:.2f} s"
+                f"for {waited_s:.2f} s"
             )
-            host_explains = end - start - host_delay_s(history, start, end) <= TRANSACTION_S
+            host_explains = waited_s - host_delay_s(history, end - waited_s, end) <= TRANSACTION_S
             yield Anomaly("no-adaptation", start, text, (fault, transaction), host_explains)
 
 

@@ -24,6 +24,7 @@ from ottla.chaos.history import (
     RunAborted,
     RunStarted,
     SendOp,
+    TransactionOp,
     ViolationObserved,
     decode_history,
     encode_events,
@@ -53,6 +54,7 @@ LIBRDKAFKA = ClientStarted(0, "p", bumps_epoch=True)
 TIMED_OUT = send(0.5, "0z", "info", took=3)
 SLOW_SENDS = [*SENDS[:2], send(3, "2c", took=2)]
 TWELVE_FAULTS = RunStarted(0, ChaosScenario(), "", (), planned_faults=12)
+LASTING_CUT = FaultInjected(20, 4, "cut", "any", (1,), "held", lasting=True)
 LATE_PAUSE = FaultRule(("pause",), at=99)
 WRITES = [RegisterOp(2, 1, "x", "r", "write", 1, "ok"), RegisterOp(5, 3, "x", "r", "write", 2, "ok")]
 APP = [*GOOD, AppRecordSent(1, 0, "k"), AppRecordSent(1, 1, "k"), HandlerOp(3, 2, 0, "fail"), HandlerOp(7, 6, 1, "ok")]
@@ -86,7 +88,8 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("wrong-restore", [*GOOD, ViolationObserved(1, "wrong-restore", "")]),
     ("unrepaired", [*GOOD, ViolationObserved(1, "unrepaired", "")]),
     ("judged-slow", [*GOOD, ViolationObserved(1, "judged-slow", "")]),
-    ("no-adaptation", [*SENDS, FaultInjected(20, 4, "cut", "any", (1,), "held", lasting=True), send(15, "3d", took=3)]),
+    ("no-adaptation", [*GOOD, LASTING_CUT, TransactionOp(19, 15, "processor", "commit", "fail", ())]),
+    ("no-adaptation", [*SENDS, LASTING_CUT, send(15, "3d", took=3)]),
     ("throughput", slow_ack(acks_per_second=1)),
     ("election", [*slow_ack(stable_leaders=True), ControllerObserved(0, 1, 1), ControllerObserved(5, 2, 2)]),
     ("election", [*slow_ack(stable_leaders=True), *(PartitionObserved(n, 0, n, n, (), ()) for n in (1, 2))]),
