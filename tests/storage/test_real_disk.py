@@ -9,7 +9,9 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -196,6 +198,22 @@ def test_a_lock_names_the_process_that_holds_it(tmp_path: Path) -> None:
         holder.wait(10)
         disk.lock(".lock").release_lock()
         disk.close_disk()
+
+
+@pytest.mark.parametrize(("code", "lasts"), [(errno.EIO, True), (errno.ENOSPC, False)])
+def test_a_write_error_of_the_file_system_fails_all_later_syncs(
+    tmp_path: Path, code: int, lasts: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Linux reports it to only one caller, who may not be the owner of the file."""
+    monkeypatch.setattr(real_disk, "sync_file_system", Mock(side_effect=[OSError(code, "failed"), None]))
+    disk = RealDisk(tmp_path)
+    disk._syncfs = True
+    files = [disk.open(f"f{number}", create=True) for number in range(20)]
+    with pytest.raises(OSError, match="failed"):
+        run(disk.sync(files))
+    with pytest.raises(OSError, match="an earlier syncfs") if lasts else nullcontext():
+        run(disk.sync(files))
+    disk.close_disk()
 
 
 @pytest.mark.parametrize("syncfs", [True, False])
