@@ -39,7 +39,7 @@ finally:
 def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     (wheel,) = built.glob("*.whl")
     names = zipfile.ZipFile(wheel).namelist()
-    assert {name.partition("/")[0] for name in names} == {"ottla", f"{wheel.name[:11]}.dist-info"}
+    assert {name.partition("/")[0] for name in names} == {"ottla", f"ottla-{wheel.name.split('-')[1]}.dist-info"}
     for room in (
         "cluster/node/broker.py",
         "kraft/driver.py",
