@@ -357,6 +357,7 @@ def grpc_services(
         GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
         GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_share(broker.config)),
+        broker.lease,
     )
     guards = listener, broker.authorizer, broker.quotas
     return guarded(log_service, *guards), guarded(admin, *guards), guarded(groups, *guards), guarded(messaging, *guards)

@@ -15,6 +15,7 @@ from ottla.v1 import admin_pb2, common_pb2
 from ottla.v1 import groups_pb2 as pb
 
 MAX_WAIT_S = 15.0
+OFFSETS_TOPIC = "__consumer_offsets"
 PAUSE_S = 0.05
 ABSENT_S = 3.0
 """How long to wait for a broker; a dead one is fenced well before."""
@@ -66,7 +67,8 @@ class GroupAdmin:
                 try:
                     reply = await self._groups_of(node_id, request)
                 except NoBrokerError as error:
-                    absent.append(f"node {node_id} ({error})")
+                    if await self._may_coordinate(node_id):
+                        absent.append(f"node {node_id} ({error})")
                     continue
                 found |= {each.group_id: each for each in reply.groups}
             if not absent:
@@ -74,9 +76,15 @@ class GroupAdmin:
             if loop.time() > deadline_s:
                 raise NoBrokerError(
                     f"the groups of {', '.join(absent)} are unknown: it does not respond, and no controller has moved "
-                    "them to other nodes; `ottla quorum describe` shows the missing voters"
+                    "them to other nodes; `ottla quorum describe` shows whether voters are missing"
                 )
             await asyncio.sleep(PAUSE_S)
+
+    async def _may_coordinate(self, node_id: int) -> bool:
+        """Return False if a node is known to coordinate no group, such as a degraded one that has handed over."""
+        await self._view.refresh([OFFSETS_TOPIC])
+        topic = self._view.topics.get(OFFSETS_TOPIC)
+        return topic is None or any(leader.node_id in (node_id, -1) for leader in topic.leaders)
 
     async def _groups_of(self, node_id: int, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:
         loop = asyncio.get_running_loop()

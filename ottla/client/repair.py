@@ -2,10 +2,11 @@
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import NamedTuple
 
 from ottla.client.admin import Admin
-from ottla.client.errors import ClientError
+from ottla.client.errors import ClientError, NoBrokerError
 from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2 as pb
 
@@ -100,14 +101,18 @@ async def scrub_cluster(
 ) -> dict[int, pb.ScrubResponse]:
     """Make all serving nodes read their logs, and wait until they have. Returns their last responses by node id.
 
+    A node that does not respond at the start is missing in the result.
     The nodes repair what they find; `find_damage` shows what is left. on_progress: gets the bytes read and an estimate
     of the total. Raises BrokerError, and NoBrokerError if a node stops responding.
     """
     loop = asyncio.get_running_loop()
-    nodes = [broker.node_id for broker in (await admin.describe_cluster()).brokers if not broker.fenced]
-    progress = {node_id: await admin.start_scrub(node_id) for node_id in nodes}
-    heard_s, read_bytes = dict.fromkeys(nodes, loop.time()), 0
-    while running := [node_id for node_id in nodes if progress[node_id].running]:
+    progress: dict[int, pb.ScrubResponse] = {}
+    for broker in (await admin.describe_cluster()).brokers:
+        if not broker.fenced:
+            with suppress(NoBrokerError):
+                progress[broker.node_id] = await admin.start_scrub(broker.node_id)
+    heard_s, read_bytes = dict.fromkeys(progress, loop.time()), 0
+    while running := [node_id for node_id in progress if progress[node_id].running]:
         await asyncio.sleep(POLL_S)
         for node_id in running:
             try:

@@ -4,13 +4,17 @@ import asyncio
 import errno
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
-from typing import NoReturn
+from typing import Any, NoReturn
 
+import grpc.aio
 import pytest
 
 from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
+from ottla.client.cluster_view import ClusterView
+from ottla.client.errors import NoBrokerError
 from ottla.client.producer import Producer
+from ottla.client.repair import scrub_cluster
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
@@ -18,6 +22,9 @@ from ottla.kraft.metadata.soft_state import health_judge
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import admin_pb2 as pb
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2 import PublishRequest
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 
@@ -302,5 +309,49 @@ def test_a_node_without_file_descriptors_is_replaced_and_returns(role: str, monk
             assert await cluster.seconds_until_fast(15) == 0
             monkeypatch.undo()
             await until(lambda: victim in cluster.partition().isr, 15.0, "its return")
+
+    simulate(run())
+
+
+def test_a_node_that_is_cut_off_lets_a_publisher_try_another_one() -> None:
+    async def run() -> None:
+        async with running() as cluster:
+            victim = await with_victim(cluster, "follower")
+            for other in set(cluster.ids) - {victim}:
+                cluster.cut(victim, other)
+            await asyncio.sleep(4.0)
+            view = ClusterView(cluster.bootstrap)
+            await view.refresh([])
+            stub: Any = MessagingServiceStub(view.channel_to(victim))
+            request = PublishRequest(topic=TOPIC, records=[Record(value=b"a")])
+            async with asyncio.timeout(2.5):
+                with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                    await stub.Publish(request, timeout=30)
+            await view.close_channels()
+
+    simulate(run())
+
+
+def test_groups_are_listed_and_logs_scrubbed_without_a_node_that_does_not_respond(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A node without file descriptors accepts no connection, but is not fenced."""
+
+    async def run() -> None:
+        async with running() as cluster, Admin(cluster.bootstrap) as admin:
+            victim = await with_victim(cluster, "follower")
+            await admin.alter_group_offsets("g", {(TOPIC, 0): 0})
+            cluster.slow_disk(victim, 0.3)
+            await cluster.seconds_until_fast(10)
+            address_of = ClusterView.address_of
+
+            def address(view: ClusterView, node_id: int) -> str:
+                if node_id == victim:
+                    raise NoBrokerError("no connection")
+                return address_of(view, node_id)
+
+            monkeypatch.setattr(ClusterView, "address_of", address)
+            assert [group.group_id for group in await admin.groups()] == ["g"]
+            assert (await scrub_cluster(admin)).keys() == set(cluster.ids) - {victim}
 
     simulate(run())

@@ -5,6 +5,7 @@ from typing import Any
 
 import grpc.aio
 
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.listeners.grpc import stream_publish
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
@@ -18,14 +19,22 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc
 
 Context = grpc.aio.ServicerContext[Any, Any]
+WITHOUT_LEASE_S = 2.0
 
 
 class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     """Serves MessagingService on one listener."""
 
     def __init__(
-        self, listener: str, publish: GrpcPublish, atomic: GrpcPublishAtomic, pull: GrpcPull, consume: GrpcConsume
+        self,
+        listener: str,
+        publish: GrpcPublish,
+        atomic: GrpcPublishAtomic,
+        pull: GrpcPull,
+        consume: GrpcConsume,
+        lease: BrokerLease,
     ) -> None:
+        self._lease = lease
         self._listener = listener
         self._publish = publish
         self._atomic = atomic
@@ -36,13 +45,20 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
         """Publish the records of one request."""
         caller = caller_of(context, self._listener)
-        answer = self._publish.one(caller, request, context.time_remaining())
+        answer = self._publish.one(caller, request, self._time_left_s(context))
         return await self._calls.serve(or_abort(answer, context), context)
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
-        answer = self._atomic.one(caller_of(context, self._listener), request, context.time_remaining())
+        answer = self._atomic.one(caller_of(context, self._listener), request, self._time_left_s(context))
         return await self._calls.serve(or_abort(answer, context), context)
+
+    def _time_left_s(self, context: Context) -> float | None:
+        """Return how long a call may take. A node that has lost its cluster soon lets the client try another one."""
+        left_s: float | None = context.time_remaining()
+        if self._lease.expired_ms < 1000 * WITHOUT_LEASE_S:
+            return left_s
+        return WITHOUT_LEASE_S if left_s is None else min(left_s, WITHOUT_LEASE_S)
 
     # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamPublish(self, _requests: object, context: Context) -> None:  # type: ignore[override]
