@@ -59,6 +59,7 @@ class HealthWatch:
             degradations=degradations,
             waiting=tuple(filter(self._judge.is_waiting, degradations)),
             stopping=tuple(sorted(stopping)) if degradations else (),
+            damaged=self._judge.damaged(live),
             compares_syncs=self._judge.compares_syncs,
         )
         has_changed = (degradations, self.health.waiting) != (old.degradations, old.waiting)

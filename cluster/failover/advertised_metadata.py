@@ -46,6 +46,11 @@ class AdvertisedMetadata:
         """Return the faults of live brokers, other than full disks."""
         return [fault for fault in self._lease.health.degradations if fault.reason is not Reason.DISK_FULL]
 
+    def is_healthy(self, node_id: int) -> bool:
+        """Return whether a broker is neither degraded nor has a damaged replica, as far as the controller knows."""
+        health = self._lease.health
+        return node_id not in health.damaged and node_id not in health.brokers()
+
     @property
     def image(self) -> MetadataImage:
         """Return the newest image. While it is stale, partitions that this broker led have no leader."""

@@ -77,6 +77,8 @@ class Health(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The degradations whose faults are gone. They count only where healthy brokers are enough."""
     stopping: tuple[int, ...] = ()
     """The brokers that have asked to stop, so that partitions need their degraded replicas. Empty if there are none."""
+    damaged: tuple[int, ...] = ()
+    """The brokers that have a damaged replica."""
     compares_syncs: bool = False
     """Whether all brokers must measure `sync_ms`, because one of them may have a slow disk."""
 

@@ -85,8 +85,8 @@ class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
     wall_ms: int = -1
     asks_to_stop: bool = False
     measurements: Measurements = Measurements()
-    is_intact: bool = False
-    """None of its replicas waits for a repair. Release 0.1.0 never says so."""
+    is_intact: bool | None = None
+    """None of its replicas waits for a repair. None: release 0.1.0 does not say."""
 
 
 class CheckSafeToStop(_Request, frozen=True, tag="check_safe_to_stop"):

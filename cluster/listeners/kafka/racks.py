@@ -13,7 +13,14 @@ class Racks:
     static: the node's startup configuration as text by key.
     """
 
-    def __init__(self, node_id: int, metadata: Metadata, static: Mapping[str, str]) -> None:
+    def __init__(
+        self,
+        node_id: int,
+        metadata: Metadata,
+        static: Mapping[str, str],
+        is_healthy: Callable[[int], bool] = lambda _: True,
+    ) -> None:
+        self._is_healthy = is_healthy
         self._node_id = node_id
         self._metadata = metadata
         self._static = static
@@ -21,8 +28,8 @@ class Racks:
         self._aware = False
 
     def near(self, rack: str, listener: str) -> Callable[[int], bool] | None:
-        """Return a function that checks whether a node is in the rack, alive and reachable; None if consumers must read
-        from the leader.
+        """Return a function that checks whether a node is in the rack, healthy and reachable; None if consumers must
+        read from the leader.
         """
         image = self._metadata.image
         if image.configs is not self._read_from:
@@ -38,6 +45,7 @@ class Racks:
                 broker is not None
                 and broker.rack == rack
                 and broker.eligible
+                and (node_id == self._node_id or self._is_healthy(node_id))
                 and kafka_endpoint(image, node_id, listener) is not None
             )
 

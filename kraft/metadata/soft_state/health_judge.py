@@ -102,6 +102,13 @@ class HealthJudge:
         faults += [Degradation(node_id, Reason.DISK_FULL) for node_id in self._full]
         return tuple(sorted(faults, key=lambda fault: (fault.nodes, fault.reason.value)))
 
+    def damaged(self, live: Collection[int]) -> tuple[int, ...]:
+        """Return the live brokers that have reported a damaged replica."""
+        reports = self._reports
+        return tuple(
+            sorted(node_id for node_id in live if node_id in reports and reports[node_id].heartbeat.is_intact is False)
+        )
+
     def is_waiting(self, fault: Degradation) -> bool:
         """Return whether the cause of a degradation was gone at the last judgement."""
         return fault in self._verdicts and self._judged_ms - self._verdicts[fault].seen_ms >= ABSENT_MS

@@ -97,6 +97,13 @@ def test_transactions_and_groups_go_on_while_a_link_is_broken() -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
+def test_no_consumer_is_sent_to_a_follower_that_cannot_read() -> None:
+    workload = Workload(partitions=3, rate=2, producers=("grpc",), consumers=("kafka-follower",), groups=())
+    rule = FaultRule(("read-errors",), ("node:2",), at=1, seconds=15, lasting=True)
+    verdict = simulate_scenario(ChaosScenario(seconds=2, workload=workload, faults=(rule,))).verdict
+    assert verdict.result == "pass", verdict.explanation
+
+
 def test_an_idle_cluster_that_writes_metadata_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(NO_MORE_BACKUPS, "backup.interval.ms", "4000")
     verdict = simulate_scenario(

@@ -136,7 +136,12 @@ class KafkaServices(NamedTuple):
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     """Return the handlers of all Kafka APIs. unsent: the listener's budget for responses."""
     produce = KafkaProduce(services.produce, services.metadata, services.quotas, services.transactions)
-    racks = Racks(services.config.node_id, services.metadata, services.config.static)
+    racks = Racks(
+        services.config.node_id,
+        services.metadata,
+        services.config.static,
+        services.admin.advertised_metadata.is_healthy,
+    )
     fetch = KafkaFetch(
         services.fetch, FetchSessions(services.rng, services.clock), services.metadata, racks, services.quotas, unsent
     )
