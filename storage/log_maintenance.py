@@ -64,6 +64,12 @@ class LogMaintenance:
         start = 0 if saved is None else saved.local_start_offset
         if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
             return True
+        # Only the checkpoint protects the start of an epoch: the CRC of a batch does not cover its epoch.
+        noted_offset = max(0 if saved is None else saved.recovery_point - 1, log.local_start_offset)
+        if noted_offset < log.log_end_offset and log.epochs.epoch_at(noted_offset) != log.epochs.epoch_at(
+            log.log_end_offset - 1
+        ):
+            return True
         return not settled or start != log.local_start_offset or append_times.unnoted(log.active, saved, now_ms)
 
     def has_noted(self, segment: Segment) -> bool:

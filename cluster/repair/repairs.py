@@ -142,7 +142,8 @@ class Repairs:
             epoch, repair = partition.leader().leader_epoch, partition.log.repair
             await repair.check_segments(RESERVE_BYTES)
             if offsets not in repair.damaged_offsets():
-                raise InvalidRequestError(f"{named} are not a damaged range: `ottla cluster check` names the ranges")
+                ranges = ", ".join(f"{damaged.start}-{damaged.stop - 1}" for damaged in repair.damaged_offsets()[:10])
+                raise InvalidRequestError(f"{named} are not a damaged range: it has {ranges or 'none'}")
             search = CopySearch(self._copies, partition)
             if await search.can_repair(offsets):
                 raise InvalidRequestError(f"another replica has some of the {named}: wait for the repair")

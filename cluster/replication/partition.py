@@ -396,6 +396,9 @@ class Partition:
                 f"{self.high_watermark} (latest)"
             )
         end_offset = self.last_stable_offset if only_stable else self.high_watermark
+        if end_offset <= offset < self.high_watermark:
+            # Damage holds the last stable offset back. An empty response would look like the end of the log.
+            self.log.require_complete()
         return self.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
 
     def read(

@@ -80,6 +80,8 @@ class OffsetService:
             if is_uncertain and spec is not OffsetQuery.TIMESTAMP:
                 raise _not_known_yet(partition)
             if isolation is not Isolation.READ_UNCOMMITTED:
+                # Damage holds the last stable offset back, which would look like the end of the log.
+                partition.log.require_complete()
                 committed = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
                 return OffsetFound(None, committed, -1, epoch)

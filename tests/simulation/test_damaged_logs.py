@@ -11,6 +11,8 @@ from ottla.client.errors import BrokerError
 from ottla.client.repair import find_damage, scrub_cluster
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.repair.repairs import HAND_OVER_AGAIN_S
+from ottla.cluster.services.fetch import Isolation
+from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
@@ -221,7 +223,7 @@ def test_records_without_an_intact_copy_fail_the_check_until_their_loss_is_accep
                 assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 2-3`" in problem
                 with pytest.raises(LogDamagedError, match="no replica has these records"):
                     await cluster.fetch_once(2)
-                with pytest.raises(BrokerError, match="not a damaged range"):
+                with pytest.raises(BrokerError, match="not a damaged range: it has 2-3"):
                     await admin.accept_loss(TOPIC, 0, 2, 5)
 
                 follower = cluster.node(max(set(NODES) - {cluster.registration.leader}))
@@ -316,5 +318,50 @@ def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
         await until(lambda: not node.alive, 5.0, "the node to end")
         assert "quorum-state was removed" in node.take_outcome()
         await cluster.stop()
+
+    simulate(run())
+
+
+def test_damage_that_hides_transactions_does_not_look_like_the_end_of_the_log() -> None:
+    async def run() -> None:
+        async with replicated_topic(NODES) as cluster:
+            await cluster.fill(range(30))
+            await cluster.until_in_sync()
+            await cluster.cut_power(*NODES)
+            for node_id in NODES:
+                flip(cluster, node_id, 5)
+            await cluster.start(*NODES)
+            await cluster.until_in_sync()
+            assert (await cluster.fetch_once(0)).next_offset == 10
+            for offset in (10, 20):
+                with pytest.raises(LogDamagedError):
+                    await cluster.fetch_once(offset)
+            find = cluster.leader(TOPIC, 0).offsets.find
+            latest = await find(ANYBODY, TOPIC, 0, OffsetQuery.LATEST, -1, Isolation.READ_COMMITTED)
+            assert isinstance(latest.error, LogDamagedError)
+
+    simulate(run())
+
+
+def test_the_start_of_a_leader_epoch_gets_a_checksum_soon() -> None:
+    """The first batch of an epoch could otherwise pass for the last one of the epoch before."""
+
+    async def run() -> None:
+        async with replicated_topic(NODES) as cluster:
+            await cluster.fill(range(10))
+            await cluster.move_to(2, 1, 3)
+            await cluster.fill(range(10, 20))
+            await asyncio.sleep(1)
+            await cluster.cut_power(1)
+            disk, (path,) = cluster.node(1).disk, cluster.segment_paths(1)
+            position, header = list(iter_headers(disk.files()[path]))[5]
+            assert header.partition_leader_epoch == 1
+            disk.flip_bit(path, position + 15)
+            await cluster.start(1)
+            await cluster.until_in_sync()
+            async with Admin(connect_clients(cluster)) as admin:
+                await scrub_cluster(admin)
+            await until_equal(cluster)
+            assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(2).log)
 
     simulate(run())
