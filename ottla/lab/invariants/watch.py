@@ -61,7 +61,11 @@ class InvariantWatch:
         await run_until_first_ends(self._check_changes(), self._sweep_periodically())
 
     async def _sweep_periodically(self) -> None:
+        failed_syncs: set[str] = set()
         for sweep in count():
+            # A node that stops first waits for its writes in progress, which may take longer than REACTION_S.
+            earlier, failed_syncs = failed_syncs, set(self._failed_metadata_syncs())
+            assert not earlier & failed_syncs, min(earlier & failed_syncs)
             self._request_sweep()
             for broker in () if sweep % SWEEPS_PER_REPLAY else self._replicas.readable_brokers():
                 self._transactions.check_transactions(broker)
@@ -72,6 +76,11 @@ class InvariantWatch:
                     assert problem not in before, problem
             await asyncio.sleep(SWEEP_S)
 
+    def _failed_metadata_syncs(self) -> Iterator[str]:
+        for node in self._cluster.nodes:
+            if node.listens and not node.is_paused:
+                yield from metadata_log_problems(node.node_id, node.disk)
+
     def _problems(self) -> Iterator[str]:
         """Yield the states that a node must leave within REACTION_S."""
         undamaged = self._replicas.readable_brokers()
@@ -79,7 +88,6 @@ class InvariantWatch:
             node = self._cluster.node(broker.node_id)
             if node.listens and not node.is_paused:
                 yield from lease_problems(broker)
-                yield from metadata_log_problems(broker.node_id, node.disk)
                 if broker in undamaged:
                     yield from self._offset_replay.replay_problems(broker)
 
