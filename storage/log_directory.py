@@ -241,7 +241,7 @@ class LogDirectory:
         assert key not in self.logs, f"{folder} exists already"
         if self.disk.exists(folder if folder in self.failed else f"{folder}/{IDENTITY_FILE}"):
             return DataDirectoryError(
-                f"folder {folder} has another log; delete that one before creating one for topic {identity.topic_id}"
+                f"folder {folder} has a log that cannot be opened, or one of another topic than {identity.topic_id}"
             )
         try:
             log = PartitionLog.create(self.disk, folder, config, now_ms=now_ms)

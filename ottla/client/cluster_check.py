@@ -163,7 +163,7 @@ def _remedy(partition: pb.Partition, down: Container[int]) -> str:
         return f"waiting for node {' or '.join(map(str, complete))}, which has all records"
     if absent := [str(replica) for replica in partition.replicas if replica in down]:
         return f"every replica may lack records: waiting for node {' and '.join(absent)}, which may have the most"
-    return "every replica may lack records: it needs an unclean election or recovery"
+    return "every replica may lack records: it needs `ottla topics elect --unclean`"
 
 
 def _name_list(names: Sequence[str]) -> str:

@@ -77,7 +77,12 @@ class LogDirAdmin:
     async def _leader(self, topic: str, partition: int) -> int:
         await self._view.refresh([topic])
         if (node_id := self._view.leader(topic, partition).node_id) < 0:
-            raise NoBrokerError(f"{topic}-{partition} is unknown or has no leader at the moment")
+            if topic not in self._view.topics and topic in self._view.errors:
+                raise self._view.errors[topic]
+            is_known = topic in self._view.topics and partition < len(self._view.topics[topic].leaders)
+            raise NoBrokerError(
+                f"{topic}-{partition} {'has no leader at the moment' if is_known else 'does not exist'}"
+            )
         return node_id
 
     async def _ask(

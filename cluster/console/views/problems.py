@@ -116,7 +116,7 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
 
 def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
     if faults.offline:
-        advice = "They can be neither written nor read. `ottla topics describe --unavailable` names the node to start."
+        advice = "They can be neither written nor read. `ottla cluster check` says what they wait for."
         yield _of_partitions("critical", faults.offline, ("has no leader", "have no leader"), advice)
     if faults.under_min_isr:
         advice = "Writes with acks=all fail. Start the missing nodes; `ottla cluster describe` shows them."
@@ -154,9 +154,7 @@ def node_problems(node_id: int, status: NodeVitals, now_ms: int) -> Iterator[Pro
         yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
     if status.damaged_replicas:
         text = f"{node} has {_count(status.damaged_replicas, 'damaged replica')}."
-        advice = (
-            "The node repairs them from other replicas. `ottla cluster check` names the offsets and what is missing."
-        )
+        advice = "The node repairs them if another replica has a copy. `ottla cluster check` says whether one has."
         yield Problem("critical", text, advice, page)
     if status.stray_logs:
         text = f"{node} has {_count(status.stray_logs, 'stray log')}."

@@ -83,8 +83,9 @@ def test_every_command_does_what_the_page_says(
     _fewer_and_more_nodes(run, cluster)
     _a_lost_majority(run, cluster)
     # `local up` runs `server`, and only a signal ends the next two commands. test_retries.py runs `retries give-up`.
-    # test_host_nodes.py runs `server --nodes`.
+    # test_host_nodes.py runs `server --nodes`, and test_repair.py runs `accept-loss`.
     run.done += [
+        "cluster accept-loss orders --partition 0 --offsets 120-135",
         "server --nodes",
         "dead-letters redrive billing --every 10m",
         "run --http",

@@ -39,6 +39,7 @@ COMMANDS = {
     "ottla chaos scenarios": Recommended("ottla chaos scenarios"),
     "ottla chaos run failover": Recommended("ottla chaos run failover"),
     # The cluster and its nodes.
+    "ottla cluster check": Recommended("ottla cluster check"),
     "ottla cluster describe": Recommended("ottla cluster describe"),
     "ottla cluster check --wait 30s": Recommended("ottla cluster check --wait 30s", OPERATIONS),
     "ottla cluster configs --set default.replication.factor={} --set min.insync.replicas=2": Recommended(
@@ -151,8 +152,10 @@ MENTIONED = {
     "ottla quorum",
     "ottla retries list",
     "ottla server",
+    "ottla topics elect --unclean",
+    "ottla topics reassign",
 }
-"""Commands that option descriptions mention without their required arguments."""
+"""Commands that option descriptions and messages mention without their required arguments."""
 
 
 def _said(tree: ast.AST) -> Iterator[str]:
