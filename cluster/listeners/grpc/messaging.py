@@ -9,11 +9,12 @@ from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.listeners.grpc import stream_publish
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
-from ottla.cluster.listeners.grpc.errors import or_abort
+from ottla.cluster.listeners.grpc.errors import abort, or_abort
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
+from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc
@@ -50,13 +51,20 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
-        answer = self._atomic.one(caller_of(context, self._listener), request, self._time_left_s(context))
+        if self._has_lost_cluster:
+            # A transaction that this node cannot complete would hold up the readers of its partitions.
+            await abort(context, NotServingError("this node has no lease from its cluster: try another one"))
+        answer = self._atomic.one(caller_of(context, self._listener), request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
+
+    @property
+    def _has_lost_cluster(self) -> bool:
+        return self._lease.expired_ms >= 1000 * WITHOUT_LEASE_S
 
     def _time_left_s(self, context: Context) -> float | None:
         """Return how long a call may take. A node that has lost its cluster soon lets the client try another one."""
         left_s: float | None = context.time_remaining()
-        if self._lease.expired_ms < 1000 * WITHOUT_LEASE_S:
+        if not self._has_lost_cluster:
             return left_s
         return WITHOUT_LEASE_S if left_s is None else min(left_s, WITHOUT_LEASE_S)
 
