@@ -110,7 +110,7 @@ def test_a_recreated_topic_has_no_records_of_the_deleted_one(disk: SimDisk) -> N
         directory = await loaded(disk)
         log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
         log.append_as_leader(batch(b"old"), 0, NOW_MS)
-        with pytest.raises(DataDirectoryError, match="another log"):
+        with pytest.raises(DataDirectoryError, match="cannot be opened, or one of another topic"):
             await directory.create_log(LogIdentity("t", NEW, 0), CONFIG)
         await directory.delete_log(OLD, 0)
         assert directory.get(OLD, 0) is None

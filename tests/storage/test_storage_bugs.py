@@ -365,7 +365,7 @@ def test_s6_an_unreadable_log_is_left_unchanged() -> None:
         directory = run(opened(disk))
         assert list(directory.failed) == ["orders-0"]
         assert name in str(directory.failed["orders-0"])
-        with pytest.raises(OttlaError, match="has another log"):
+        with pytest.raises(OttlaError, match="cannot be opened, or one of another topic"):
             run(directory.create_log(IDENTITY, CONFIG))
         run(directory.close_directory())
         after = disk.files()
