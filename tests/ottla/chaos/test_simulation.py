@@ -104,6 +104,13 @@ def test_no_consumer_is_sent_to_a_follower_that_cannot_read() -> None:
     assert verdict.result == "pass", verdict.explanation
 
 
+@pytest.mark.parametrize(("detects", "anomaly"), [("false", "no-adaptation"), ("true", "judged-slow")])
+def test_the_checks_of_a_slow_node_can_fail(detects: str, anomaly: str) -> None:
+    scenario = load_scenario("slow-disk", seed=0, node_config={"slow.broker.detection.enable": detects})
+    verdict = simulate_scenario(replace(scenario, workload=LIGHT, guarantees=Guarantees(no_slow_nodes=True))).verdict
+    assert {found.name for found in verdict.anomalies} == {anomaly}
+
+
 def test_an_idle_cluster_that_writes_metadata_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(NO_MORE_BACKUPS, "backup.interval.ms", "4000")
     verdict = simulate_scenario(
