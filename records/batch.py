@@ -24,6 +24,7 @@ HEADER = Struct(">qiibIhiqqqhii")
 HEADER_BYTES = HEADER.size
 LENGTH_OVERHEAD = 12
 """The number of bytes before the part that `batch length` counts."""
+CRC_AT = 17
 CRC_FROM = 21
 """The position of the first byte covered by the checksum: the attributes."""
 MAGIC = 2
@@ -49,7 +50,6 @@ _ATTRIBUTES_AND_COUNT = Struct(">h34xi")
 _ATTRIBUTES = Struct(">h")
 _MAX_TIMESTAMP = Struct(">q")
 _MAX_TIMESTAMP_AT = 35
-_CRC_AT = 17
 
 
 class BatchHeader(NamedTuple):
@@ -254,7 +254,7 @@ def set_timestamps(buffer: bytearray, position: int, attributes: int, max_timest
     _MAX_TIMESTAMP.pack_into(buffer, position + _MAX_TIMESTAMP_AT, max_timestamp)
     with memoryview(buffer) as view:
         crc = crc32c(view[position + CRC_FROM : position + header.size])
-    _CRC.pack_into(buffer, position + _CRC_AT, crc)
+    _CRC.pack_into(buffer, position + CRC_AT, crc)
     return header._replace(attributes=attributes, max_timestamp=max_timestamp, crc=crc)
 
 
@@ -263,7 +263,7 @@ def seal(header: BatchHeader, records: Buffer) -> bytes:
     length = HEADER_BYTES - LENGTH_OVERHEAD + len(records)
     head = bytearray(HEADER.pack(*header._replace(batch_length=length, crc=0)))
     crc = crc32c(records, crc32c(bytes(head[CRC_FROM:])))
-    _CRC.pack_into(head, _CRC_AT, crc)
+    _CRC.pack_into(head, CRC_AT, crc)
     return b"".join((head, records))
 
 

@@ -6,6 +6,7 @@ from ottla import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError
+from ottla.storage.segment_check import Fingerprint
 
 FILE_NAME = "log.checkpoint"
 
@@ -44,6 +45,8 @@ class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
     """The sequences of the segments that a start must check. It finds their damage again, or none."""
     incomplete_from: int | None = None
     """As in `LogDamage`."""
+    fingerprints: dict[tuple[int, int], Fingerprint] = {}
+    """By the sequence and the revision of their segments."""
 
 
 _decoder = msgspec.msgpack.Decoder(LogCheckpoint)

@@ -12,6 +12,7 @@ from ottla.storage.log_replay import save_snapshot, snapshot_of
 from ottla.storage.log_state import LogState
 from ottla.storage.retention import SegmentFacts, expired
 from ottla.storage.segment import Segment
+from ottla.storage.segment_check import Fingerprint
 
 INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
 """Below this size, rebuilding the active segment's indexes at the start is faster than writing them at the stop."""
@@ -63,6 +64,8 @@ class LogMaintenance:
         settled = all(segment.settled for segment in log.segments[:-1])
         start = 0 if saved is None else saved.local_start_offset
         if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
+            return True
+        if _fingerprints(log) != ({} if saved is None else saved.fingerprints):
             return True
         # Only the checkpoint protects the start of an epoch: the CRC of a batch does not cover its epoch.
         noted_offset = max(0 if saved is None else saved.recovery_point - 1, log.local_start_offset)
@@ -204,7 +207,16 @@ def _facts(log: LogState) -> LogCheckpoint:
         purged_offset=log.purged_offset,
         damaged_segments=_damaged_sequences(log),
         incomplete_from=log.damage.incomplete_from,
+        fingerprints=_fingerprints(log),
     )
+
+
+def _fingerprints(log: LogState) -> dict[tuple[int, int], Fingerprint]:
+    return {
+        (segment.name.sequence, segment.name.revision): segment.fingerprint
+        for segment in log.segments
+        if segment.fingerprint is not None
+    }
 
 
 def _damaged_sequences(log: LogState) -> tuple[int, ...]:

@@ -25,7 +25,7 @@ from ottla.storage.log_replay import producers_at, replay
 from ottla.storage.log_state import LogState
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.segment import Segment
-from ottla.storage.segment_check import UNREADABLE, DamagedRange, Span
+from ottla.storage.segment_check import UNREADABLE, DamagedRange
 from ottla.storage.segment_files import SegmentFiles
 from ottla.storage.segment_name import SegmentName, resolve
 from ottla.storage.work_steps import run_steps
@@ -242,6 +242,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     """Load a segment's state. Returns the damage after its last intact batch, if its end offset is not known."""
     saved, size, name = run.saved, segment.file.size, segment.name
     end = run.recovery_point if following is None else following.base_offset
+    segment.fingerprint = None if saved is None else saved.fingerprints.get((name.sequence, name.revision))
     indexes = index_files.load(run.files.disk, segment.stem, segment.base_offset)
     is_trusted = end <= run.recovery_point
     if following is None:
@@ -274,7 +275,7 @@ def _checkpoint_in(run: _Recovery, segment: Segment) -> tuple[int, int]:
 
 def _rescan(run: _Recovery, segment: Segment, end_offset: int | None) -> DamagedRange | None:
     file, checkpoint = segment.file, _checkpoint_in(run, segment)
-    span = Span(segment.base_offset, end_offset, 0, file.size, segment.name.gaps, None, run.epoch_at, checkpoint)
+    span = segment.span(run.epoch_at)._replace(end_offset=end_offset, stop=file.size, checkpoint=checkpoint)
     segment.settled = False
     return run_steps(segment.rescan(file.read, span))
 

@@ -32,6 +32,7 @@ from ottla.storage.segment_check import (
     CheckResults,
     DamagedRange,
     EpochAt,
+    Fingerprint,
     IntactBatch,
     SegmentCheck,
     Span,
@@ -75,6 +76,7 @@ class Segment:
         "disk",
         "end_offset",
         "file",
+        "fingerprint",
         "has_transactions",
         "last_append_ms",
         "max_timestamp",
@@ -104,6 +106,7 @@ class Segment:
         self.settled = False
         self.snapshot: bytes | None = None
         self.damage: list[DamagedRange] = []
+        self.fingerprint: Fingerprint | None = None
         self._interval = interval
         self._since_index = 0
         self._index: OffsetIndex | None = OffsetIndex(self.base_offset)
@@ -134,6 +137,14 @@ class Segment:
                 self._index_transaction(header, marker_at(data, position, header))
         self._since_index += len(data)
         self.size = start + len(data)
+        if not start or self.name.gaps:
+            self._extend_fingerprint(start, data, sum(placed[1] for placed in batches))
+
+    def _extend_fingerprint(self, position: int, data: Buffer, base_offsets: int) -> None:
+        if not position:
+            self.fingerprint = Fingerprint(parse_header(data).crc)
+        if self.name.gaps and self.fingerprint is not None and self.fingerprint.size == position:
+            self.fingerprint = self.fingerprint.with_batches(position + len(data), base_offsets)
 
     def _index_batch(self, position: int, base: int, last: int, timestamp: int) -> None:
         if timestamp > self.max_timestamp:
@@ -208,7 +219,9 @@ class Segment:
         expected, position = offset, self._cursors.get(offset, -1)
         if position < 0:
             expected, position = self.locate(offset, reads)
-        chunk = self._from_cache(reads, position, partial(_read_chunk, position, stop, max_bytes, min_one))
+        # Known damage at the start explains another CRC.
+        fingerprint = None if self.damage and not self.damage[0].position else self.fingerprint
+        chunk = self._from_cache(reads, position, partial(_read_chunk, position, stop, max_bytes, min_one, fingerprint))
         used, following, damaged = whole_batches(
             chunk,
             end_offset=end_offset,
@@ -277,7 +290,9 @@ class Segment:
 
     def span(self, epoch_at: EpochAt = unknown_epoch) -> Span:
         """Describe the segment's present content, for a check."""
-        return Span(self.base_offset, self.end_offset, 0, self.size, self.name.gaps, None, epoch_at)
+        return Span(
+            self.base_offset, self.end_offset, 0, self.size, self.name.gaps, None, epoch_at, (-1, -1), self.fingerprint
+        )
 
     def check(self, read: ReadAt, span: Span) -> CheckResults:
         """Check the file, with the help of the saved offset index. This may run in a thread. Raises OSError."""
@@ -301,6 +316,7 @@ class Segment:
         for damaged in (*self.damage, end):
             if damaged.start_offset >= offset:
                 span = Span(offset, damaged.start_offset, position, damaged.position, self.name.gaps, self.index)
+                span = span._replace(fingerprint=self.fingerprint)
                 yield from self.only_intact(SegmentCheck(read or self.file.read, span).results())
                 if damaged is not end:
                     yield damaged
@@ -344,6 +360,7 @@ class Segment:
                 self._index_batch(position, header.base_offset, header.last_offset, header.max_timestamp)
                 self._since_index += len(data)
                 self.size = position + len(data)
+                self._extend_fingerprint(position, data, header.base_offset)
             elif result is not None and not result.offsets:
                 return result
             elif result is not None:
@@ -451,10 +468,14 @@ class Segment:
         return twin
 
 
-def _read_chunk(position: int, size: int, max_bytes: int, min_one: bool, read: ReadAt) -> memoryview:
+def _read_chunk(
+    position: int, size: int, max_bytes: int, min_one: bool, fingerprint: Fingerprint | None, read: ReadAt
+) -> memoryview:
     """Read at least a header, and with `min_one` the first batch, from a file of `size` bytes."""
     chunk = read(position, max(0, min(max(max_bytes, HEADER_BYTES), READ_BYTES_MAX, size - position)))
     first = batch_size(chunk) if len(chunk) >= HEADER_BYTES else 0
     if len(chunk) < first <= size - position and (min_one or first <= max_bytes):
-        return read(position, first)
+        chunk = read(position, first)
+    if fingerprint is not None and not fingerprint.matches_start(read):
+        raise CorruptBatchError("its first batch has changed")
     return chunk

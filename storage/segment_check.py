@@ -2,7 +2,8 @@
 
 The CRC of a batch covers neither its length, nor its base offset, nor its leader epoch. A wrong length fails the CRC.
 A base offset follows from the batch before it, or after a gap from the offset index. An epoch follows from the log's
-leader epochs. Where the index or the epochs are unknown, only the order can be checked.
+leader epochs. Where the index or the epochs are unknown, only the order can be checked. A `Fingerprint` shows whether a
+file of valid batches is the one that the log has written.
 """
 
 import errno
@@ -11,7 +12,7 @@ from typing import NamedTuple
 
 from crc32c import crc32c
 
-from ottla.records.batch import CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
+from ottla.records.batch import CRC_AT, CRC_FROM, HEADER_BYTES, MAGIC, BatchHeader, parse_header
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_scan import MAGIC_AT, SCAN_BYTES
 from ottla.storage.disk import ReadAt
@@ -30,6 +31,24 @@ def unknown_epoch(_offset: int) -> int:
     return UNDEFINED_EPOCH
 
 
+class Fingerprint(NamedTuple):
+    """Identifies a segment's content. The log's checkpoint stores it, so it does not depend on the segment's files."""
+
+    first_crc: int
+    """That of the first batch. It differs if the file was replaced, for example with a segment of another topic."""
+    size: int = 0
+    offset_sum: int = 0
+    """With gaps, the sum of the base offsets in the first `size` bytes. It checks them if the offset index is lost."""
+
+    def with_batches(self, size: int, base_offsets: int) -> "Fingerprint":
+        """Return the fingerprint after batches were added. size: the new one. base_offsets: their sum."""
+        return Fingerprint(self.first_crc, size, (self.offset_sum + base_offsets) % 2**63)
+
+    def matches_start(self, read: ReadAt) -> bool:
+        """Return whether the file begins with the right CRC. Raises OSError."""
+        return int.from_bytes(read(CRC_AT, CRC_FROM - CRC_AT), "big") == self.first_crc
+
+
 class Span(NamedTuple):
     """The bytes [position, stop) of a file, and what is known about their batches."""
 
@@ -45,6 +64,7 @@ class Span(NamedTuple):
     epoch_at: EpochAt = unknown_epoch
     checkpoint: tuple[int, int] = (-1, -1)
     """A position at which a batch ends, and the offset that follows that batch."""
+    fingerprint: Fingerprint | None = None
 
 
 class IntactBatch(NamedTuple):
@@ -98,6 +118,33 @@ class SegmentCheck:
 
     def results(self) -> CheckResults:
         """Yield the batches and the damage. A batch is yielded when the next one has not contradicted it."""
+        span = self._span
+        if reason := (yield from self._compare_fingerprint()):
+            end_offset = span.start_offset if span.end_offset is None else span.end_offset
+            yield DamagedRange(span.start_offset, end_offset, span.position, span.stop, reason)
+        else:
+            yield from self._batches()
+
+    def _compare_fingerprint(self) -> Generator[None, None, str]:
+        """Return why no batch can be trusted, or "". A difference that damaged bytes explain does not count."""
+        span, expected = self._span, self._span.fingerprint
+        if expected is None or span.start_offset == span.end_offset:
+            return ""
+        header = self._header_at(0)
+        if isinstance(header, BatchHeader) and header.crc != expected.first_crc:
+            return "it was replaced with other records" if isinstance(self._batch_at(0), IntactBatch) else ""
+        if not span.gaps or span.offset_index is not None:
+            return ""
+        actual = Fingerprint(expected.first_crc)
+        for result in self._batches():
+            if isinstance(result, DamagedRange) or actual.size >= expected.size:
+                break
+            if result is not None:
+                actual = actual.with_batches(result.position + len(result.data), result.header.base_offset)
+            yield
+        return "an offset has changed" if actual.size == expected.size and actual != expected else ""
+
+    def _batches(self) -> CheckResults:
         span = self._span
         before = place = _Place(span.position, span.start_offset, UNDEFINED_EPOCH)
         previous: IntactBatch | None = None

@@ -203,7 +203,10 @@ def test_the_last_append_time_of_an_idle_log_is_saved_once() -> None:
     disk = SimDisk(random.Random(0))
     log = PartitionLog.create(disk, "t-0", LogConfig(), now_ms=NOW_MS)
     assert not log.checkpoint_is_due(NOW_MS + 2 * hour_ms), "the log is empty"
-    for began_ms in (NOW_MS, NOW_MS + 5 * hour_ms):
+    log.append_as_leader(batch(), 0, NOW_MS)
+    assert log.checkpoint_is_due(NOW_MS), "the segment's fingerprint is new"
+    run(log.checkpoint())
+    for began_ms in (NOW_MS + hour_ms, NOW_MS + 5 * hour_ms):
         log.append_as_leader(batch(), 0, began_ms)
         assert not log.checkpoint_is_due(began_ms + hour_ms)
         assert log.checkpoint_is_due(began_ms + hour_ms + 1)
