@@ -44,6 +44,8 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     local_start_offset: int = 0
     # `Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None: release 0.1.0.
     purge_number: int | None = None
+    # The CRC of the last batch, unless the follower knows that it is committed (`last_batch`).
+    last_crc: int | None = None
 
 
 class Purge(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -10,6 +10,7 @@ import msgspec
 from ottla import formats
 from ottla.clock import Clock
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
+from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.peers.network import PeerStream
 from ottla.cluster.replication.frames import (
     BATCH_BYTES_MIN,
@@ -25,6 +26,7 @@ from ottla.cluster.replication.frames import (
     decode_follower_frame,
     encode,
 )
+from ottla.cluster.replication.last_batch import crc_before
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
@@ -137,8 +139,8 @@ class LeaderSession:
                 self._no_room(number)
             for number in frame.unsubscribe:
                 self._drop(number)
-            for request in frame.subscribe:
-                self._subscribe(request)
+            if frame.subscribe:
+                await self._subscribe_all(frame.subscribe)
             for ack in frame.acks:
                 subscription = self._subscriptions.get(ack.subscription)
                 if subscription is not None:
@@ -153,7 +155,14 @@ class LeaderSession:
                 if self._ready:
                     self._wake.set()
 
-    def _subscribe(self, request: Subscribe) -> None:
+    async def _subscribe_all(self, requests: list[Subscribe]) -> None:
+        yield_budget = YieldBudget()
+        for request in requests:
+            await read_without_blocking(partial(self._subscribe, request))
+            if request.last_crc is not None:
+                await yield_budget.pause()
+
+    def _subscribe(self, request: Subscribe, *, reads: DiskReads) -> None:
         identity = TopicIdPartition(request.topic_id, request.partition)
         if identity in self._by_partition:
             self._drop(self._by_partition[identity])
@@ -164,7 +173,7 @@ class LeaderSession:
         try:
             partition.leader()
             partition.check_epoch(request.leader_epoch)
-            diverged_at = _divergence(partition, request)
+            diverged_at = _divergence(partition, request, reads)
             if diverged_at is not None:
                 # Damage may hide an epoch. The follower would then truncate the only intact copy.
                 partition.log.require_complete()
@@ -430,13 +439,14 @@ def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -
     return read
 
 
-def _divergence(partition: Partition, request: Subscribe) -> tuple[int, int] | None:
+def _divergence(partition: Partition, request: Subscribe, reads: DiskReads) -> tuple[int, int] | None:
     """Return (epoch, end offset) where the follower's log diverges from ours, or None if it is a prefix (KIP-279)."""
     if request.last_epoch < 0:
         return None
     end = partition.log.end_offset_for_epoch(request.last_epoch)
     if end.epoch == request.last_epoch and request.offset <= end.end_offset:
-        return None
+        crc = None if request.last_crc is None else crc_before(partition.log, request.offset, reads=reads)
+        return None if crc in (None, request.last_crc) else (end.epoch, request.offset - 1)
     if request.offset <= partition.log.local_start_offset and end.epoch < request.last_epoch:
         return None
     return end.epoch, end.end_offset

@@ -29,6 +29,7 @@ from ottla.cluster.replication.frames import (
     encode,
 )
 from ottla.cluster.replication.grants import Grants
+from ottla.cluster.replication.last_batch import last_crcs
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replication_quota import ReplicationQuota
 from ottla.cluster.replication.truncation_guard import TruncationGuard
@@ -229,12 +230,15 @@ class ReplicaFetcher:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            frame = self._next_frame()
+            due = [self._following[identity].partition for identity in islice(self._to_subscribe, PARTITIONS_MAX)]
+            frame = self._next_frame(await last_crcs(due) if due else {})
             if frame is not None:
                 await stream.send(encode(frame))
 
-    def _next_frame(self) -> FollowerFrame | None:
-        subscribe = [self._subscription(identity) for identity in _pop_partitions(self._to_subscribe)]
+    def _next_frame(self, crcs: dict[TopicIdPartition, int | None]) -> FollowerFrame | None:
+        subscribe = [
+            self._subscription(identity, crc) for identity, crc in crcs.items() if identity in self._to_subscribe
+        ]
         unsubscribe, no_room, self._no_room = self._to_unsubscribe, self._no_room, []
         acks = [ack for identity in _pop_partitions(self._to_ack) if (ack := self._ack(identity)) is not None]
         self._to_unsubscribe = []
@@ -253,7 +257,8 @@ class ReplicaFetcher:
         epoch, self._introduce = self._incarnation.broker_epoch if self._introduce else -1, False
         return FollowerFrame(subscribe, unsubscribe, acks, appended, epoch, no_room, grants)
 
-    def _subscription(self, identity: TopicIdPartition) -> Subscribe:
+    def _subscription(self, identity: TopicIdPartition, last_crc: int | None) -> Subscribe:
+        del self._to_subscribe[identity]
         following = self._following[identity]
         if following.number:
             self._by_number.pop(following.number, None)
@@ -274,6 +279,7 @@ class ReplicaFetcher:
             waits_for_room=following.waits_for_room,
             local_start_offset=log_.local_start_offset,
             purge_number=following.purge_number,
+            last_crc=last_crc,
         )
 
     def _ack(self, identity: TopicIdPartition) -> ReplicaAck | None:
