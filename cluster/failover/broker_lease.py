@@ -31,6 +31,7 @@ for the answer, which still renews the lease.
 """
 CLOCKS_WAIT_MS = 2000
 """How long a broker waits for another one to compare clocks with. Any other voter sends a heartbeat sooner."""
+LOST_CLUSTER_S = 2.0
 URGENT_S = 0.05
 """The heartbeat interval of a broker that waits to be unfenced or to finish a controlled shutdown."""
 
@@ -141,6 +142,11 @@ class BrokerLease:
     def expired_ms(self) -> int:
         """Return how long ago the lease has ended; 0 while it holds."""
         return 0 if self.holds else self._now_ms() - self._end_ms
+
+    @property
+    def has_lost_cluster(self) -> bool:
+        """Whether the lease ended longer ago than the election of a controller takes."""
+        return self.expired_ms >= 1000 * LOST_CLUSTER_S
 
     def ask_to_stop(self) -> None:
         """Ask with each heartbeat whether this broker may stop: see `on_stop_answer`."""

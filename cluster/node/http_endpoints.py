@@ -90,7 +90,7 @@ class HttpEndpoints:
         self.console.open_console(broker)
         self.console.observe_node(broker, kafka, metrics)
         self._pages |= guarded_pages(pages, broker.authorizer)
-        publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays)
+        publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays, lease=broker.lease)
         atomic = GrpcPublishAtomic(broker.atomic_publish, broker.clock, self.counters.requests)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
         calls = {

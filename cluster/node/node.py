@@ -353,7 +353,7 @@ def grpc_services(
     groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.metadata)
     messaging = GrpcMessaging(
         listener,
-        GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory),
+        GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory, broker.lease),
         GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
         GrpcPull(broker.pulls, broker.admin, broker.authorizer),
         GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_share(broker.config)),

@@ -20,7 +20,6 @@ from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc
 
 Context = grpc.aio.ServicerContext[Any, Any]
-WITHOUT_LEASE_S = 2.0
 
 
 class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
@@ -46,27 +45,16 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
         """Publish the records of one request."""
         caller = caller_of(context, self._listener)
-        answer = self._publish.one(caller, request, self._time_left_s(context))
+        answer = self._publish.one(caller, request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
-        if self._has_lost_cluster:
+        if self._lease.has_lost_cluster:
             # A transaction that this node cannot complete would hold up the readers of its partitions.
             await abort(context, NotServingError("this node has no lease from its cluster: try another one"))
         answer = self._atomic.one(caller_of(context, self._listener), request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
-
-    @property
-    def _has_lost_cluster(self) -> bool:
-        return self._lease.expired_ms >= 1000 * WITHOUT_LEASE_S
-
-    def _time_left_s(self, context: Context) -> float | None:
-        """Return how long a call may take. A node that has lost its cluster soon lets the client try another one."""
-        left_s: float | None = context.time_remaining()
-        if not self._has_lost_cluster:
-            return left_s
-        return WITHOUT_LEASE_S if left_s is None else min(left_s, WITHOUT_LEASE_S)
 
     # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamPublish(self, _requests: object, context: Context) -> None:  # type: ignore[override]

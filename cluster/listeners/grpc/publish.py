@@ -10,6 +10,7 @@ from google.protobuf.message import Message
 
 from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
+from ottla.cluster.failover.broker_lease import LOST_CLUSTER_S, BrokerLease
 from ottla.cluster.listeners.grpc import packing
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
@@ -62,10 +63,12 @@ class GrpcPublish:
         requests: RequestDurations,
         delays: DelayService,
         memory: RequestMemory | None = None,
+        lease: BrokerLease | None = None,
     ) -> None:
         """memory: limits the memory of all requests on this node."""
         self.memory = memory or RequestMemory()
         self._handler = handler
+        self._lease = lease
         self._delays = delays
         self._now_wall_ms = clock.wall_ms
         self._requests = requests
@@ -98,6 +101,9 @@ class GrpcPublish:
         `PublishService.publish`.
         """
         topic, partition = publishes[0].topic, publishes[0].partition
+        if self._lease is not None and self._lease.has_lost_cluster:
+            # The client should soon try another node.
+            max_wait_s = min(max_wait_s, max_wait_of(LOST_CLUSTER_S))
         delayed = [DelayedRequest(each.batch, each.partitions, each.due) for each in publishes if each.due is not None]
         if delayed:
             return await self._delays.keep(topic, partition, delayed, max_wait_s)

@@ -237,7 +237,10 @@ async def scrub_problem(bootstrap: str) -> str:
     """Let all nodes read their logs. Returns "", or what is still damaged."""
     try:
         async with Admin(bootstrap) as admin:
-            await scrub_cluster(admin)
+            scrubbed = await scrub_cluster(admin)
+            for broker in (await admin.describe_cluster()).brokers:
+                if not broker.fenced and broker.node_id not in scrubbed:
+                    return f"node {broker.node_id} has not read its logs"
             return next(iter((await find_damage(admin, REPAIR_WAIT_S)).problems()), "")
     except ClientError as error:
         return f"the scrub has failed: {error}"
