@@ -133,8 +133,10 @@ def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
                 await compact(cluster, 1)
                 await producer.add(0)
                 await producer.end(commit=True)
-                await compact(cluster, 5)
-                assert cluster.replica_on(3).log.purged_offset > cluster.replica_on(2).log.purged_offset
+                async with asyncio.timeout(LIMIT_S):
+                    while not cluster.replica_on(3).log.purged_offset:
+                        await compact(cluster, 1)
+                assert not cluster.replica_on(2).log.purged_offset
                 await cluster.node(1).lose_folder()
                 cluster.node(2).disk.evict(1.0)
                 await cluster.start(1)
