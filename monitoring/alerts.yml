@@ -146,7 +146,7 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "The cluster has written no restore point for {{ $value | humanizeDuration }}: `ottla backup status` says why"
+          summary: "The cluster has written no complete restore point for {{ $value | humanizeDuration }}: `ottla backup status` says why"
 
       - alert: OttlaObjectStoreFails
         expr: increase(ottla_object_store_failed_requests_total[5m]) > 0
@@ -154,6 +154,19 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Requests of {{ $labels.instance }} to the object store keep failing: its log says why"
+
+      - alert: OttlaRemoteRecordsAreLost
+        expr: max(ottla_remote_losses) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Records are missing or damaged in the object store: `ottla backup status` names them"
+
+      - alert: OttlaObjectStoreJobFails
+        expr: increase(ottla_object_store_job_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An object storage job of {{ $labels.instance }} has failed unexpectedly: its log says why"
 
       - alert: OttlaNodeIsSlow
         expr: histogram_quantile(0.9, sum by (instance, node, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25

@@ -420,6 +420,11 @@ class PartitionLog:
         removes = Removable(markers=all_in_sync, tombstones=all_in_sync and is_whole)
         return await self._compactor.compact_log(end_offset, now_ms, removes)
 
+    async def until_compacted(self) -> None:
+        """Wait for the end of a running compaction or repair."""
+        async with self._compactor.turn:
+            pass
+
     async def close_log(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed
         anyway.

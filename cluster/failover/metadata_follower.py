@@ -19,6 +19,7 @@ from ottla.cluster.failover.pending_logs import PendingLogs
 from ottla.cluster.failover.throttles import throttle
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.cluster.replication.partition_state import ElectedState
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, changed_configs
@@ -147,13 +148,19 @@ class MetadataFollower:
             self._wake.set()
         is_reconfigured = old.configs is not image.configs or old.metadata_level != image.metadata_level
         reconfigured = self._configure(old) if is_reconfigured or old is EMPTY_IMAGE else []
-        if old.remote_logs is not image.remote_logs:
-            for topic_id, logs in image.remote_logs.items():
-                for number in logs if logs is not old.remote_logs.get(topic_id) else ():
-                    self._update_remote_log(TopicIdPartition(topic_id, number))
+        remote_changes = [
+            TopicIdPartition(topic_id, number)
+            for topic_id, logs in (image.remote_logs.items() if old.remote_logs is not image.remote_logs else ())
+            if logs is not old.remote_logs.get(topic_id)
+            for number in logs
+        ]
+        for identity in remote_changes:
+            self._update_remote_log(identity)
         changes = local_changes(old, image, self._node_id)
         if changes:
             self._apply_changes(changes, old)
+        for identity in remote_changes:
+            self._lead_if_elected(identity)
         # After the roles: with a lower minimum, a deposed leader would commit records that only it has.
         for partition in reconfigured:
             partition.set_min_insync_replicas(self.min_insync_replicas(partition.topic))
@@ -222,6 +229,11 @@ class MetadataFollower:
     def _update_remote_log(self, identity: TopicIdPartition) -> None:
         if (partition := self._replicas.partitions.get(identity)) is not None:
             partition.remote = self._image.remote_log(*identity)
+
+    def _lead_if_elected(self, identity: TopicIdPartition) -> None:
+        partition, registration = self._replicas.partitions.get(identity), self._image.partition(*identity)
+        if partition is not None and registration is not None and isinstance(partition.role, ElectedState):
+            self._begin_epoch(LocalReplica(identity, partition.topic, registration))
 
     def _begin_epoch(self, replica: LocalReplica) -> None:
         identity, topic, registration = replica

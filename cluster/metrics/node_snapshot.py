@@ -47,6 +47,8 @@ class BackupFacts(NamedTuple):
     remote_bytes: int = 0
     source_bytes: int = 0
     failed_requests: int = 0
+    losses: int = 0
+    unexpected_errors: int = 0
 
 
 class ReplicaCounts(NamedTuple):

@@ -390,6 +390,7 @@ class Broker:
             self.config,
             self.metadata,
             self.replicas,
+            self.housekeeping,
             self.driver,
             self.controller,
             self.controller_client,

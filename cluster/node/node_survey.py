@@ -114,7 +114,13 @@ class NodeSurvey:
         storage = self._broker.object_storage
         status, age = await storage.status(), storage.restore_point_age()
         return BackupFacts(
-            age.age_ms, age.interval_ms, status.remote_bytes, status.source_bytes, storage.failed_requests
+            age.age_ms,
+            age.interval_ms,
+            status.remote_bytes,
+            status.source_bytes,
+            storage.failed_requests,
+            len(status.losses),
+            storage.unexpected_errors.count,
         )
 
     async def _transactions(self) -> TransactionCounts:

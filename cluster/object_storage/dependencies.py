@@ -7,6 +7,7 @@ from typing import Any, NamedTuple
 from ottla.clock import Clock
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.object_storage.keys import logs_folder
+from ottla.cluster.replication.housekeeping import Housekeeping
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.node_config import NodeConfig
@@ -28,6 +29,7 @@ class StorageDependencies(NamedTuple):
     config: NodeConfig
     metadata: Metadata
     replicas: ReplicaManager
+    housekeeping: Housekeeping
     driver: RaftDriver
     controller: QuorumController
     controller_client: ControllerClient
@@ -59,7 +61,16 @@ class StorageDependencies(NamedTuple):
 
     def owns(self, chain: ObjectChain) -> bool:
         """Return False for the objects of a restore's source, and those in the cluster's previous store."""
-        return chain.url == self.url and chain.folder.startswith(f"{logs_folder(self.cluster_id)}/")
+        return not chain.url or (chain.url == self.url and self.has_written(chain))
+
+    def has_written(self, chain: ObjectChain) -> bool:
+        """Return whether this cluster has uploaded a chain, to any store."""
+        return chain.folder.startswith(f"{logs_folder(self.cluster_id)}/")
+
+    def trusted_wall_ms(self) -> int:
+        """Return the time by which things expire. Without a trusted clock it is 0, so that nothing counts as old."""
+        now_ms, may_delete = self.housekeeping.look_at_clock()
+        return now_ms if may_delete else 0
 
     def random_name(self) -> str:
         """Return a part of a key that no other node chooses."""

@@ -1,8 +1,10 @@
 """The keys of objects. A cluster writes and deletes only those with its own id. Pure.
 
 clusters/CLUSTER
-restore-points/CLUSTER/TIME-TOPICS-PARTITIONS-BYTES-DIGEST
+restore-points/CLUSTER/SEQUENCE-TIME-TOPICS-PARTITIONS-BYTES-INCOMPLETE_PARTITIONS-DIGEST
 logs/CLUSTER/TOPIC_ID/PARTITION/RANDOM/BASE_OFFSET-END_OFFSET-LEADER_EPOCH-MANIFEST_BYTES-DIGEST
+
+RANDOM begins with `tail-` for records that only restore points use.
 """
 
 import re
@@ -10,8 +12,9 @@ from typing import NamedTuple, Self
 from uuid import UUID
 
 RESTORE_POINTS = "restore-points"
+TAIL = "tail-"
 _NUMBERS = r"([0-9]{1,20})-" * 4
-_TIME_AND_COUNTS = r"([0-9]{1,14})-" + r"([0-9]{1,18})-" * 3
+_POINT_NUMBERS = r"([0-9]{1,18})-([0-9]{1,14})-" + r"([0-9]{1,18})-" * 4
 """Small enough for a date and for int64."""
 
 
@@ -50,13 +53,18 @@ class ObjectName(NamedTuple):
 
 
 class RestorePoint(NamedTuple):
-    """What the key of a restore point says. It has all records that were committed before `time_ms`."""
+    """What the key of a restore point says. Unless it is partial, it has all records committed before `time_ms`.
+
+    sequence: orders the restore points of a cluster, whatever its clocks said.
+    """
 
     cluster_id: str
+    sequence: int
     time_ms: int
     topics: int
     partitions: int
     size_bytes: int
+    incomplete_partitions: int
     digest: str
 
     @property
@@ -67,5 +75,5 @@ class RestorePoint(NamedTuple):
     @classmethod
     def parse(cls, key: str) -> Self | None:
         """Parse a key; None if it is another kind of object."""
-        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_TIME_AND_COUNTS}([0-9a-f]{{16}})", key)
-        return cls(match[1], int(match[2]), int(match[3]), int(match[4]), int(match[5]), match[6]) if match else None
+        match = re.fullmatch(rf"{RESTORE_POINTS}/([\w-]{{1,100}})/{_POINT_NUMBERS}([0-9a-f]{{16}})", key)
+        return cls._make((match[1], *map(int, match.groups()[1:-1]), match[8])) if match else None

@@ -1,6 +1,7 @@
 """The requests about object storage that nodes send to each other."""
 
 from collections.abc import Sequence
+from uuid import UUID
 
 from msgspec import Struct
 
@@ -29,13 +30,17 @@ class CheckStore(Struct, frozen=True, tag=True):
 
 
 class CutStep(Struct, frozen=True, tag=True):
-    """Asks a leader to hold some high watermarks and to note others. is_first: it also notes all start offsets."""
+    """Asks a leader to hold some high watermarks and to note others. is_first: it also notes all start offsets.
+
+    may_be_partial: a partition that cannot be uploaded, or that lacks a marker, is listed instead of failing the cut.
+    """
 
     cut_id: str
     hold: LeaderEpochs
     note: LeaderEpochs
     is_first: bool
     awaits_markers: bool
+    may_be_partial: bool
 
 
 class CollectCut(Struct, frozen=True, tag=True):
@@ -58,6 +63,8 @@ class Restore(Struct, frozen=True, tag=True):
     """Asks the active controller to restore the newest restore point that is not after `at_ms`.
 
     url: "" for the cluster's store. cluster_id: of the source; needed if several use the URL. topic: "" for all.
+    topic_id: needed if several topics had that name. partial: needed if the newest restore point is partial; False
+    selects the newest complete one.
     """
 
     url: str = ""
@@ -66,13 +73,8 @@ class Restore(Struct, frozen=True, tag=True):
     topic: str = ""
     new_name: str = ""
     validate_only: bool = False
-
-
-class ReportLostObject(Struct, frozen=True, tag=True):
-    """Tells a leader that an offset of a restore point cannot be read."""
-
-    identity: TopicIdPartition
-    offset: int
+    topic_id: UUID | None = None
+    partial: bool | None = None
 
 
 class DescribeProblems(Struct, frozen=True, tag=True):
@@ -80,16 +82,15 @@ class DescribeProblems(Struct, frozen=True, tag=True):
 
 
 class StorageReply(Struct, frozen=True, omit_defaults=True):
-    """The reply to any of these requests."""
+    """The reply to any of these requests. incomplete: the topic and number of partitions that make a cut partial."""
 
-    logs: Sequence[tuple[TopicIdPartition, RemoteLog]] = ()
+    logs: Sequence[tuple[TopicIdPartition, RemoteLog | None]] = ()
     restore_point: RestorePoint | None = None
     notes: Sequence[str] = ()
+    incomplete: Sequence[tuple[str, int]] = ()
 
 
-StorageRequest = (
-    CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | ReportLostObject | DescribeProblems
-)
+StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems
 StoragePeers = RpcEndpoint[StorageRequest, StorageReply]
 OBJECT_STORAGE: RpcMethod[StorageRequest, StorageReply] = RpcMethod(
     "ObjectStorage", StorageRequest, StorageReply, TrafficClass.CLIENTS

@@ -10,13 +10,45 @@ from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.object_storage import messages as m
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
+from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.security.audit.events import AuditEvent
+from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
+from ottla.kraft.metadata.remote_log import Loss, LossState, RemoteState
+from ottla.kraft.metadata.requests import AlterRemoteLogs, LossAcceptance
+from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.object_storage.runtime import StorageRuntime
+
+ACCEPT_S = 10.0
+
+
+class PartitionLoss(NamedTuple):
+    """Lost records of a partition. loss: None while its leader cannot find out what the store has."""
+
+    topic: str
+    identity: TopicIdPartition
+    loss: Loss | None
+
+    @property
+    def needs_operator(self) -> bool:
+        """Whether it can be accepted."""
+        return self.loss is None or self.loss.state is LossState.CONFIRMED
+
+    def __str__(self) -> str:
+        name, loss = f"{self.topic}-{self.identity.partition}", self.loss
+        if loss is None:
+            return (
+                f"{name} does not serve until its leader has searched the object store for records that lost metadata "
+                "had listed: make the store reachable, or go on without them with `ottla backup accept-loss`"
+            )
+        remedy = "mount the store or put the objects back, or else run `ottla backup accept-loss`"
+        next_step = f"no disk has them: {remedy}" if self.needs_operator else "its leader checks and repairs them"
+        offsets = f"the offsets {loss.start_offset} to {loss.end_offset - 1} of {name}"
+        return f"{offsets} are lost in the object store ({loss.reason}); {next_step}"
 
 
 class BackupStatus(NamedTuple):
@@ -24,6 +56,7 @@ class BackupStatus(NamedTuple):
 
     restore_point_ms: the time of the newest restore point in the store, or 0. sources: the stores of other objects
     that partitions or this restore point still need. source_bytes: what is left to copy or download from there.
+    problems: what is known against a complete restore, other than the losses.
     """
 
     url: str
@@ -33,10 +66,15 @@ class BackupStatus(NamedTuple):
     sources: list[str]
     source_bytes: int
     downloading_partitions: int
+    losses: list[PartitionLoss]
+    problems: list[str]
 
 
 class RestorePointAge(NamedTuple):
-    """age_ms: of the newest restore point if one `exists`, else of this node's wait for it. All 0 without a store."""
+    """age_ms: of the newest complete restore point if one `exists`, else of this node's wait for it.
+
+    All are 0 without a store.
+    """
 
     age_ms: int = 0
     interval_ms: int = 0
@@ -55,6 +93,7 @@ class ObjectStorageService:
         self._node = dependencies
         self._peers = rpc.register(m.OBJECT_STORAGE, self, controller)
         self._needed = asyncio.Event()
+        self.unexpected_errors = UnexpectedErrors()
         self._without_point_since_ms: int | None = None
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
@@ -64,7 +103,7 @@ class ObjectStorageService:
         from ottla.cluster.object_storage.runtime import StorageRuntime
 
         self._needed.set()
-        return StorageRuntime(self._node, self._peers)
+        return StorageRuntime(self._node, self._peers, self.unexpected_errors)
 
     async def run_when_needed(self) -> None:
         """Run until cancelled."""
@@ -85,12 +124,13 @@ class ObjectStorageService:
         node, last, now_ms = self._node, self._node.metadata.image.last_restore_point, self._node.clock.wall_ms()
         if not node.url:
             return RestorePointAge()
-        since_ms = last.time_ms if last.url == node.url else self._without_point_since_ms or now_ms
+        since_ms = last.complete_ms if last.url == node.url else self._without_point_since_ms or now_ms
         return RestorePointAge(max(now_ms - since_ms, 0), node.setting("backup.interval.ms"), last.url == node.url)
 
     async def handle_rpc(self, request: m.StorageRequest) -> m.StorageReply:
         """Answer a node."""
-        return await self.runtime.handle_rpc(request)
+        with self.unexpected_errors.as_job_failure():
+            return await self.runtime.handle_rpc(request)
 
     async def check_store(self, url: str) -> None:
         """Raise OttlaError unless all live nodes can use a store and see the same one."""
@@ -113,8 +153,14 @@ class ObjectStorageService:
         last = image.last_restore_point
         time_ms, sources = (last.time_ms, set(last.sources)) if last.url == node.url else (0, set())
         remote_bytes = source_bytes = downloading = 0
-        async for log in in_slices(log for logs in image.remote_logs.values() for log in logs.values()):
+        losses: list[PartitionLoss] = []
+        logs = ((topic_id, *entry) for topic_id, logs in image.remote_logs.items() for entry in logs.items())
+        async for topic_id, number, log in in_slices(logs):
             downloading += log.is_downloading
+            name, identity = image.topics_by_id[topic_id].name, TopicIdPartition(topic_id, number)
+            losses += (PartitionLoss(name, identity, loss) for loss in log.losses)
+            if log.state is RemoteState.SEARCHING:
+                losses.append(PartitionLoss(name, identity, None))
             for chain in log.chains:
                 if node.owns(chain):
                     remote_bytes += chain.size_bytes
@@ -122,7 +168,33 @@ class ObjectStorageService:
                     sources.add(chain.url)
                     source_bytes += chain.size_bytes
         interval_ms = node.setting("backup.interval.ms")
-        return BackupStatus(node.url, interval_ms, time_ms, remote_bytes, sorted(sources), source_bytes, downloading)
+        problems = []
+        if time_ms and last.incomplete:
+            problems.append(f"the newest restore point is partial; missing or older in it: {last.incomplete}")
+        if time_ms and last.is_damaged and not losses:
+            problems.append(
+                "the newest restore point is lost, or may need an object that was; the next one replaces it"
+            )
+        return BackupStatus(
+            node.url, interval_ms, time_ms, remote_bytes, sorted(sources), source_bytes, downloading, losses, problems
+        )
+
+    async def accept_loss(self, identity: TopicIdPartition, offsets: range | None) -> PartitionLoss:
+        """Give up exactly the offsets of a confirmed loss, or with None a search. Raises OttlaError."""
+
+        async def matching() -> PartitionLoss | None:
+            losses = (
+                loss for loss in (await self.status()).losses if loss.identity == identity and loss.needs_operator
+            )
+            return next((loss for loss in losses if offsets == (loss.loss and loss.loss.offsets)), None)
+
+        if (loss := await matching()) is not None:
+            change = LossAcceptance(*identity, None if offsets is None else (offsets.start, offsets.stop))
+            await self._node.controller_client.call(AlterRemoteLogs(changes=(change,)), ACCEPT_S)
+            if await matching() is None:
+                get_logger("object_storage").warning("an operator has accepted a loss", loss=str(loss))
+                return loss
+        raise InvalidRequestError("the partition has no such loss now: run `ottla backup accept-loss` again")
 
     async def problems(self) -> list[str]:
         """Return what fails on the live nodes, a few sentences for each. They may name topics."""

@@ -4,16 +4,19 @@ import asyncio
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager, contextmanager
 from functools import lru_cache
+from pathlib import Path
 
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import cluster_key, logs_folder
 from ottla.cluster.object_storage.messages import BackupError, CheckStore, StoragePeers, StorageReply, StorageRequest
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_log import ObjectChain
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 CHECK_S = 6.0
+READS_MAX = 256
 
 
 class Stores:
@@ -22,6 +25,7 @@ class Stores:
     def __init__(self, node: StorageDependencies) -> None:
         self.failed_requests = 0
         self._node = node
+        self.reads = asyncio.Semaphore(READS_MAX)
         self._open_store = lru_cache(16)(node.open_store or open_store)
 
     @contextmanager
@@ -32,6 +36,11 @@ class Stores:
         except ObjectStoreError:
             self.failed_requests += 1
             raise
+
+    def urls_of(self, chain: ObjectChain) -> list[str]:
+        """Return where a chain may be, the most likely store first. A moved store has the same keys at its new URL."""
+        urls = (self._node.url, chain.url) if self._node.has_written(chain) else (chain.url, self._node.url)
+        return [url for url in dict.fromkeys(urls) if url]
 
     async def require_not_emptied(self, store: ObjectStore) -> None:
         """Raise ObjectStoreError if the store has lost its objects: new ones would extend a backup that is gone."""
@@ -94,6 +103,7 @@ class StoreCheck:
     async def check_nodes(self, url: str) -> None:
         """Check that every live node can write, list, read and delete there. Raises ObjectStoreError, BackupError."""
         key = f"{self._probe_folder()}/probe"
+        await self._require_outside_data_directory(url)
         with self._stores.using(url) as store:
             async with time_limit(2 * CHECK_S, f"the check of {url}"):
                 await self._stores.require_not_emptied(store)
@@ -123,11 +133,21 @@ class StoreCheck:
                         f"{request.url} lacks an object that another node sees: give all nodes the same store"
                     ) from None
                 if request.key.endswith("/probe"):
+                    await self._require_outside_data_directory(request.url)
                     folder = self._probe_folder()
                     await store.put(f"{folder}/probe", b"1")
                     if not [page async for page in store.list_objects(folder) if page]:
                         raise ObjectStoreError(f"{request.url} does not list new objects at once: use another store")
                     await store.delete(f"{folder}/probe")
+
+    async def _require_outside_data_directory(self, url: str) -> None:
+        folder, log_dir = Path(url.removeprefix("file://")), Path(self._node.config.log_dir)
+        if url.startswith("file:") and await self._node.disk.work(
+            lambda: folder.resolve().is_relative_to(log_dir.resolve())
+        ):
+            raise BackupError(
+                f"{url} is inside the data directory {log_dir}, and would be lost with it: choose another"
+            )
 
     async def require_shared(self, url: str) -> None:
         """Check the nodes that have started since their last check. Raises ObjectStoreError, BackupError.

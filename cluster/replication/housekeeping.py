@@ -5,8 +5,9 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from ottla.callbacks import Callbacks
 from ottla.clock import Clock
-from ottla.cluster.clocks.recorded_times import RecordedTimes
+from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
@@ -38,6 +39,7 @@ class Housekeeping:
         interval_ms: int = 30_000,
         loaded_ms: int | None = None,
     ) -> None:
+        self.on_clock_set: Callbacks[ClockLag] = Callbacks()
         self._config = config
         self._metadata = metadata
         self._lines = RateLimitedLogger(log, LASTING_S)
@@ -85,13 +87,13 @@ class Housekeeping:
 
     async def _compact_all(self, waiting: Iterator[Partition]) -> None:
         for partition in waiting:
-            now_ms, may_delete = self._look_at_clock()
+            now_ms, may_delete = self.look_at_clock()
             if may_delete and self._is_here(partition):
                 with self._reporting_errors(partition):
                     await self._compact(partition, now_ms)
             await asyncio.sleep(0)
 
-    def _look_at_clock(self) -> tuple[int, bool]:
+    def look_at_clock(self) -> tuple[int, bool]:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""
         now_ms, may_delete = self._clock.wall_ms(), self._clock.may_delete
         if may_delete:
@@ -105,6 +107,7 @@ class Housekeeping:
             log.info("the clock was behind", seconds=behind.by_ms // 1000)
             for opened in self._replicas.open_logs:
                 opened.correct_times(*behind)
+            self.on_clock_set.run(behind)
 
     @contextmanager
     def _reporting_errors(self, partition: Partition) -> Iterator[None]:
@@ -121,7 +124,7 @@ class Housekeeping:
         return here is partition and partition.offline is None
 
     async def _clean_log(self, partition: Partition) -> None:
-        now_ms, may_delete = self._look_at_clock()
+        now_ms, may_delete = self.look_at_clock()
         if self._is_here(partition):
             if may_delete:
                 partition.log.expire_producers(now_ms)

@@ -36,7 +36,7 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
             local = await find_next_record(partition, partition.log.local_start_offset, reads_max)
             has_records = any(offset < chain.root.records_end for chain in partition.remote.chains)
             return NextRecord(offset, local.timestamp_ms) if has_records else local
-        if offset >= partition.high_watermark:
+        if offset >= partition.high_watermark or partition.is_remote(offset):
             break
         batches, end, aborted = await read_without_blocking(partial(_read, partition, offset, max_bytes))
         for _, header in iter_headers(batches):
@@ -51,5 +51,6 @@ async def find_next_record(partition: Partition, offset: int, reads_max: int = l
 def _read(
     partition: Partition, offset: int, max_bytes: int, reads: DiskReads
 ) -> tuple[memoryview, int, AbortedBatches]:
-    batches, end = partition.read(offset, max_bytes, end_offset=partition.high_watermark, reads=reads)
+    end_offset = partition.remote.local_end(offset, partition.high_watermark)
+    batches, end = partition.read(offset, max_bytes, end_offset=end_offset, reads=reads)
     return batches, end, AbortedBatches(partition.log.aborted_transactions(offset, end, reads))

@@ -14,13 +14,14 @@ from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerErro
 from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.log_results import Appended, LogRead
-from ottla.cluster.replication.partition_state import FollowerState, LeaderState
+from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, stays_local
+from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.records import stream
+from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.disk_reads import BLOCKING, DiskReads
@@ -96,7 +97,7 @@ class Partition:
     @property
     def has_remote_part(self) -> bool:
         """Whether some records are only in an object store."""
-        return self.start_offset < self.log.local_start_offset
+        return self.start_offset < self.log.local_start_offset or bool(self.remote.gaps)
 
     @property
     def uploaded_offset(self) -> int:
@@ -108,10 +109,11 @@ class Partition:
         """Whether only the leader applies retention, and commits the start offset to the metadata log."""
         return self.log.config.is_backed_up or bool(self.remote.chains)
 
-    @property
-    def stays_local(self) -> bool:
-        """Whether the log must have all records."""
-        return stays_local(self.topic, self.log.config.cleanup_policy)
+    def is_remote(self, offset: int) -> bool:
+        """Return whether a client must read an offset from an object store."""
+        if offset < self.log.local_start_offset:
+            return offset >= self.start_offset
+        return bool(self.remote.gaps) and offset < self.high_watermark and self.remote.is_in_gap(offset)
 
     @property
     def high_watermark(self) -> int:
@@ -154,6 +156,8 @@ class Partition:
         if isinstance(role, LeaderState):
             return role
         where = f"node {role.leader_id} does" if role.leader_id >= 0 else "no node does at the moment"
+        if isinstance(role, ElectedState):
+            where = "it first compares its log with the uploaded records, see `ottla backup status`"
         raise NotLeaderOrFollowerError(
             f"node {self._node_id} does not lead {self.name}: {where} (leader epoch {role.leader_epoch})",
             role.leader_id,
@@ -273,6 +277,7 @@ class Partition:
     def discard_log(self, end_offset: int) -> None:
         """Continue with an empty log after the uploaded records, before a leader epoch. Raises LogOfflineError."""
         assert end_offset <= self.uploaded_offset, f"{self.name} would skip offsets that were never uploaded"
+        assert self.log.log_end_offset <= self.local_start_offset, f"{self.name} would delete records"
         self.log.truncate_fully_and_start_at(end_offset)
         self.role.high_watermark = end_offset
 
@@ -285,10 +290,10 @@ class Partition:
         """Make those who wait for this partition look again, for example after a download."""
         self.on_commit.run()
 
-    def become_follower(self, leader_id: int, leader_epoch: int) -> None:
+    def become_follower(self, leader_id: int, leader_epoch: int, state: type[FollowerState] = FollowerState) -> None:
         """Follow a leader (-1: none yet), keeping the high watermark."""
         self._fail_waiters(leader_epoch, leader_id)
-        self.role = FollowerState(leader_id, leader_epoch, self.role.high_watermark)
+        self.role = state(leader_id, leader_epoch, self.role.high_watermark)
         self.on_commit.run()
 
     def require_writable(self, *, acks_all: bool, is_marker: bool = False) -> LeaderState:
@@ -399,7 +404,12 @@ class Partition:
         if end_offset <= offset < self.high_watermark:
             # Damage holds the last stable offset back. An empty response would look like the end of the log.
             self.log.require_complete()
-        return self.read(offset, max_bytes, end_offset=end_offset, min_one_batch=min_one_batch, reads=reads)
+        gap = self.remote.local_end(offset, end_offset) if self.remote.gaps else end_offset
+        read = self.read(offset, max_bytes, end_offset=gap, min_one_batch=min_one_batch, reads=reads)
+        if offset < gap < end_offset and min_one_batch and not read.batches:
+            # Compaction has removed the records before the gap, and the reader must get there.
+            return LogRead(memoryview(batch_without_records(gap - 1, -1)), gap)
+        return read
 
     def read(
         self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads = BLOCKING

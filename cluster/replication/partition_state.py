@@ -119,6 +119,10 @@ class FollowerState(msgspec.Struct):
     """It decreases only with the log end. Unlike a leader's, it may advance beyond the durable end."""
 
 
+class ElectedState(FollowerState):
+    """The replica is the leader in the metadata, but may not lead yet (`uploaded_end`). Others see no leader."""
+
+
 class LeaderState(msgspec.Struct):
     """The state of one leader epoch of one partition, from election to replacement.
 

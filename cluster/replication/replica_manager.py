@@ -22,11 +22,11 @@ from ottla.cluster.replication.high_watermarks import StoredHighWatermarks
 from ottla.cluster.replication.isr_proposals import IsrController, IsrProposals
 from ottla.cluster.replication.leader_session import LeaderSession
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.replication.partition_state import FollowerState, LeaderState
+from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from ottla.cluster.replication.truncation_guard import TruncationGuard
-from ottla.cluster.replication.uploaded_end import skip_uploaded_offsets
+from ottla.cluster.replication.uploaded_end import continue_after_uploads
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.degradation import Health
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
@@ -71,7 +71,7 @@ class ReplicaManager:
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
-        self._truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
+        self.truncations = TruncationGuard(self.stray_logs, disk_reserve_bytes)
         self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
         self.open_logs = directory.logs.values()
@@ -194,7 +194,9 @@ class ReplicaManager:
         if isinstance(partition.role, LeaderState):
             self._isr_changes.note(partition.role.isr, registration.isr)
         try:
-            skip_uploaded_offsets(partition, registration, self._clock.wall_ms())
+            if not continue_after_uploads(partition, registration, self._clock.wall_ms()):
+                partition.become_follower(-1, registration.leader_epoch, ElectedState)
+                return
         except LogOfflineError as error:
             partition.went_offline(error)
             return
@@ -221,7 +223,6 @@ class ReplicaManager:
             return
         partition.become_follower(registration.leader, registration.leader_epoch)
         self._unfollow(identity)
-        partition.unclean_epoch = registration.unclean_epoch
         peer = self._addresses.find(registration.leader) if registration.leader >= 0 else None
         if peer is not None:
             fetcher = self._fetcher(peer)
@@ -431,6 +432,7 @@ class ReplicaManager:
         partition = self.partitions.get(identity)
         if partition is None or partition.offline is not None:
             return None
+        partition.unclean_epoch = registration.unclean_epoch
         # After a loss of metadata, the log may really have later epochs.
         if not partition.unconfirmed_end:
             partition.log.reject_epochs_after(registration.leader_epoch)
@@ -447,7 +449,7 @@ class ReplicaManager:
                 self._clock,
                 self._rng,
                 self._catching_up,
-                self._truncations,
+                self.truncations,
             )
             self._fetchers[peer] = fetcher
             if self._tasks is not None:

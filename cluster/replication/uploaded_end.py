@@ -1,38 +1,77 @@
 """Makes a new leader continue after the uploaded records, which it may lack after a restore or an unclean election.
 
-It needs only the metadata, so a failover never waits for the object store.
+It keeps its own records, and fills the offsets that it lacks with empty batches. The metadata lists these gaps first,
+so that readers get their records from the store. All this needs only the metadata, never the store.
 """
+
+from collections.abc import Sequence
 
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.image import PartitionRegistration
+from ottla.kraft.metadata.remote_log import RemoteState, without
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.records.batch import batch_without_records
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.leader_epochs import UNDEFINED_EPOCH, LeaderEpochs
+
+OFFSETS_PER_BATCH = 1 << 30
 
 
-def skip_uploaded_offsets(partition: Partition, registration: PartitionRegistration, now_ms: int) -> None:
-    """Call this before the leader epoch begins. now_ms: wall clock. Raises LogOfflineError."""
-    log, remote = partition.log, partition.remote
-    end = remote.start_offset if remote.is_downloading else remote.end_offset
-    if partition.topic in RESERVED_TOPICS and end > remote.start_offset:
+def continue_after_uploads(partition: Partition, registration: PartitionRegistration, now_ms: int) -> bool:
+    """Prepare the log for a leader epoch. now_ms: wall clock. Raises LogOfflineError.
+
+    Returns False if `object_storage/leaders/elections` must change the log or the metadata first.
+    """
+    log, remote, epoch = partition.log, partition.remote, registration.leader_epoch
+    missing = range(log.log_end_offset, remote.start_offset if remote.is_downloading else remote.end_offset)
+    is_restored = log.local_start_offset == log.log_end_offset and remote.restored_ms and not registration.unclean_epoch
+    if remote.state is RemoteState.SEARCHING:
+        return False
+    if missing and (missing.stop == remote.start_offset or is_restored):
+        partition.discard_log(missing.stop)
+    elif partition.topic in RESERVED_TOPICS:
         # Coordinators read only the local log. After an unclean election, it replaces the backup.
-        if log.log_end_offset < end:
-            log.append_as_follower(
-                batch_without_records(end - 1, registration.leader_epoch), AppendTimes(now_ms, now_ms)
-            )
-    elif log.log_end_offset < end or _has_diverged(partition, registration.unclean_epoch):
-        partition.discard_log(end)
-    # Only committed records are uploaded or deleted, but a log that stays local may differ from the uploaded one.
-    partition.count_as_committed(remote.start_offset if partition.stays_local else end)
+        _fill(partition, missing, epoch, now_ms)
+        partition.count_as_committed(remote.start_offset)
+    elif diverged_offset(partition, registration.unclean_epoch) is not None or (
+        missing and (remote.leader_epoch != epoch or without(missing, (range(*gap) for gap in remote.gaps)))
+    ):
+        return False
+    else:
+        _fill(partition, missing, epoch, now_ms)
+        # Only committed records are uploaded or deleted.
+        partition.count_as_committed(min(missing.start, missing.stop))
+    return True
 
 
-def _has_diverged(partition: Partition, unclean_epoch: int) -> bool:
+def _fill(partition: Partition, offsets: range, leader_epoch: int, now_ms: int) -> None:
+    """The batches have the new epoch, so that a replica with other records there sets them aside."""
+    for start in offsets[::OFFSETS_PER_BATCH]:
+        batch = batch_without_records(start, leader_epoch, min(offsets.stop - start, OFFSETS_PER_BATCH))
+        partition.log.append_as_follower(batch, AppendTimes(now_ms, now_ms))
+
+
+def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:
+    """Return the first offset at which a log from before an unclean election differs from the uploaded records."""
     log, remote = partition.log, partition.remote
-    return (
-        bool(remote.chains)
-        and remote.last_epoch >= 0
-        # A replica that has copied a compacted log does not know exactly where its epochs begin.
-        and not log.config.compacts
-        and 0 <= log.epoch_at(log.log_end_offset - 1) < unclean_epoch
-        and log.epoch_at(remote.end_offset - 1) not in (-1, remote.last_epoch)
+    if (
+        remote.is_downloading
+        or log.epoch_at(log.log_end_offset - 1) >= unclean_epoch
+        or not log.repair.knows_all_batches
+    ):
+        return None
+    # Compacted records were committed, and release 0.1.0 did not keep the first batch of each epoch.
+    offsets = range(
+        max(log.local_start_offset, log.compacted_offset, log.purged_offset), min(log.log_end_offset, remote.end_offset)
     )
+    return first_difference(log.leader_epochs(), remote.epochs, offsets) if remote.chains else None
+
+
+def first_difference(ours: Sequence[tuple[int, int]], theirs: Sequence[tuple[int, int]], offsets: range) -> int | None:
+    """Return the first of these offsets at which two logs are known to have different leader epochs. Pure."""
+    histories = LeaderEpochs(ours), LeaderEpochs(theirs)
+    for offset in sorted({offsets.start, *(start for _, start in (*ours, *theirs))}):
+        epochs = {history.epoch_at(offset) for history in histories}
+        if offset in offsets and len(epochs - {UNDEFINED_EPOCH}) == 2:
+            return offset
+    return None

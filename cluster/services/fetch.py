@@ -139,7 +139,7 @@ class FetchService:
                 if elsewhere is not None:
                     return elsewhere
             offset, max_bytes = request.offset, min(max_bytes, request.max_bytes)
-            if self._remote is not None and partition.log.local_start_offset > offset >= partition.start_offset:
+            if self._remote is not None and partition.is_remote(offset):
                 read, aborted = self._remote().read(partition, offset, max_bytes, min_one_batch=min_one_batch)
             else:
                 read = partition.read_to_high_watermark(

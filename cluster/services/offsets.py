@@ -104,10 +104,15 @@ class OffsetService:
             local = await partition.log.offset_for_timestamp(timestamp_ms, end_offset=end_offset)
         if self._remote is not None and partition.has_remote_part:
             remote = await self._remote().offset_for_timestamp(partition, timestamp_ms)
-            if remote and (timestamp_ms is not None or local is None or remote.timestamp_ms >= local.timestamp_ms):
+            # After an unclean election, remote records may follow local ones.
+            if remote and (local is None or _rank(remote, timestamp_ms) < _rank(local, timestamp_ms)):
                 return remote
         # The log keeps deleted records while a restore point needs them.
         return local and local._replace(offset=max(local.offset, partition.remote.start_offset))
+
+
+def _rank(record: TimestampedOffset, timestamp_ms: int | None) -> tuple[int, int]:
+    return -record.timestamp_ms if timestamp_ms is None else 0, record.offset
 
 
 def _not_known_yet(partition: Partition) -> OffsetNotAvailableError:

@@ -14,7 +14,8 @@ from ottla.kraft.metadata.group_config import GROUP_KEYS, check_group
 from ottla.kraft.metadata.kafka_settings import is_ignored
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
 from ottla.kraft.metadata.records import CLUSTER, OBJECT_STORAGE_LEVEL, Config, ConfigResource, ResourceType
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS
+from ottla.kraft.metadata.remote_changes import check_store_is_unused
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, URL_KEY
 from ottla.kraft.metadata.replies import AlteredConfig, ConfigsAltered, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange, ControllerRequest, CreateTopics
 
@@ -72,6 +73,8 @@ def _alter(draft: Draft, change: ConfigChange) -> None:
     old = draft.delta.config(resource)
     values = _values(draft, change, old)
     changed = {key: value for key, value in values.items() if old.get(key) != value}
+    if old.get(URL_KEY) and not changed.get(URL_KEY, old[URL_KEY]):
+        check_store_is_unused(draft.image)
     for key, value in changed.items():
         draft.emit(Config(resource_type=resource.type, name=resource.name, key=key, value=value))
     if changed.keys() & _ELECTION_KEYS:

@@ -319,7 +319,7 @@ def _object_storage_records(image: MetadataImage) -> Iterator[Record]:
     for topic_id, logs in image.remote_logs.items():
         for number, log in logs.items():
             yield RemoteLogRecord(topic_id=topic_id, partition=number, log=log)
-    if image.last_restore_point.url:
+    if image.last_restore_point != LastRestorePoint():
         yield image.last_restore_point
     if image.restore.key:
         yield image.restore

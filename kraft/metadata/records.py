@@ -290,18 +290,32 @@ class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
 
 
 class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
-    """A restore point was written to `url`. sources: the stores of other objects that it needs. Level 3."""
+    """A restore point was written to `url`. Level 3.
+
+    sources: the stores of other objects that it needs. incomplete: names its partitions that are missing or older.
+    complete_ms: the time of the newest restore point without such partitions, or else of the first one.
+    is_damaged: it may need an object that is lost. loss_reports: counts the cluster's reports of lost objects.
+    """
 
     url: str = ""
     time_ms: int = 0
     sources: tuple[str, ...] = ()
+    sequence: int = 0
+    incomplete: str = ""
+    complete_ms: int = 0
+    is_damaged: bool = False
+    loss_reports: int = 0
 
 
 class RestoreState(_Record, frozen=True, tag="restore"):
-    """The cluster is restored from the restore point with this key. Level 3."""
+    """The cluster is restored from the restore point with this key. Level 3.
+
+    ends: topic, partition and end offset of each partition that is missing or older in it.
+    """
 
     key: str = ""
     completed_ms: int = 0
+    ends: tuple[tuple[str, int, int], ...] = ()
 
     @property
     def is_complete(self) -> bool:

@@ -11,6 +11,7 @@ from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.partition_change import RequestedReplicas
 from ottla.kraft.metadata.records import PartitionChange, ProducerIds, Record
+from ottla.kraft.metadata.remote_changes import begin_searches
 from ottla.kraft.metadata.requests import FenceBroker
 
 LEADER_EPOCHS = 10_000
@@ -48,4 +49,5 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
                 unclean_epoch=partition.leader_epoch + LEADER_EPOCHS,
             )
         )
+    begin_searches(draft)
     return draft.records

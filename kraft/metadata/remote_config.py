@@ -10,8 +10,7 @@ from ottla.kraft.metadata.transaction_config import TransactionConfig
 
 URL_KEY = "remote.storage.url"
 TIERED_KEY = "remote.storage.enable"
-SKIP_KEY = "restore.skip.damaged.objects"
-BACKUP_KEYS = frozenset({URL_KEY, SKIP_KEY, "backup.interval.ms", "backup.retention.ms"})
+BACKUP_KEYS = frozenset({URL_KEY, "backup.interval.ms", "backup.retention.ms", "backup.scrub.enable"})
 AS_TOTAL = -2
 """A local retention that equals the total one."""
 
@@ -53,12 +52,13 @@ class RemoteBrokerConfig(TransactionConfig, frozen=True, kw_only=True, rename=do
         int, Meta(ge=1000, le=INT32_MAX, description="The time between two restore points.")
     ] = 300_000
     backup_retention_ms: Annotated[
-        int, Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The newest one always stays.")
+        int,
+        Meta(ge=0, le=INT64_MAX, description="How long restore points are kept. The newest complete one always stays."),
     ] = 604_800_000
-    restore_skip_damaged_objects: Annotated[
+    backup_scrub_enable: Annotated[
         bool,
         Meta(
-            description="Let a restore, or a move to another store, continue without the records of missing and "
-            "damaged objects. This loses data; each such range is logged."
+            description="Leaders also read all uploaded records back, at the interval and the rate of `log.scrub.*`. "
+            "Providers charge for these reads."
         ),
-    ] = False
+    ] = True

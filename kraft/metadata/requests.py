@@ -19,7 +19,7 @@ from ottla.kraft.metadata.records import (
     LastRestorePoint,
     QuotaEntity,
 )
-from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.remote_log import Loss, RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 
 
@@ -352,20 +352,40 @@ class Bootstrap(_Request, frozen=True, tag="bootstrap"):
     metadata_level: int = LATEST_METADATA_LEVEL
 
 
-class RemoteLogChange(Struct, frozen=True, array_like=True):
-    """A leader raises a partition's start offset. successor: replaces the rest, if it has the next version."""
+class RemoteLogChange(Struct, frozen=True, array_like=True, tag="change"):
+    """A leader raises a partition's start offset.
+
+    successor: replaces the rest, if it has the next version. known_losses: those of the log from which it was made.
+    """
 
     topic_id: UUID
     partition: int
     leader_epoch: int
     start_offset: int
     successor: RemoteLog | None = None
+    known_losses: tuple[Loss, ...] = ()
+
+
+class LossReport(Struct, frozen=True, array_like=True, tag="report"):
+    """Any node has found missing or damaged objects. The newest restore point counts as damaged, too."""
+
+    topic_id: UUID
+    partition: int
+    losses: tuple[Loss, ...]
+
+
+class LossAcceptance(Struct, frozen=True, array_like=True, tag="acceptance"):
+    """An operator gives up the start and end of a confirmed loss, or with None what a search has not found yet."""
+
+    topic_id: UUID
+    partition: int
+    offsets: tuple[int, int] | None
 
 
 class AlterRemoteLogs(_Request, frozen=True, tag="alter_remote_logs"):
-    """Commits uploads and deletions. Reply: Done; the image shows which changes were outdated."""
+    """Commits uploads, deletions and losses. Reply: Done; the image shows which changes were outdated."""
 
-    changes: tuple[RemoteLogChange, ...]
+    changes: tuple[RemoteLogChange | LossReport | LossAcceptance, ...]
 
 
 class CommitRestorePoint(_Request, frozen=True, tag="commit_restore_point"):
@@ -378,6 +398,7 @@ class RestoreMetadata(_Request, frozen=True, tag="restore"):
     """Restores a cluster, or one `topic` as `new_name`. Reply: Restored.
 
     key, saved: of the restore point. static: the broker settings of the node that has written it.
+    incomplete: the partitions that are missing or older in it.
     """
 
     key: str
@@ -387,6 +408,7 @@ class RestoreMetadata(_Request, frozen=True, tag="restore"):
     topic: str = ""
     new_name: str = ""
     validate_only: bool = False
+    incomplete: tuple[tuple[str, int], ...] = ()
 
 
 ControllerRequest = (

@@ -11,15 +11,15 @@ from msgspec.structs import replace
 
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
-from ottla.kraft.metadata.acls import each_acl
+from ottla.kraft.metadata.acls import Permission, ResourceKind, each_acl
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
 from ottla.kraft.metadata.errors import InvalidRequestError, TopicExistsError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.recovery import LEADER_EPOCHS, PRODUCER_IDS
-from ottla.kraft.metadata.remote_config import BACKUP_KEYS, SKIP_KEY, TIERED_KEY, URL_KEY
-from ottla.kraft.metadata.remote_log import stays_local
+from ottla.kraft.metadata.remote_config import BACKUP_KEYS, TIERED_KEY, URL_KEY
+from ottla.kraft.metadata.remote_log import RemoteLog, RemoteState, stays_local
 from ottla.kraft.metadata.replies import Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
 from ottla.kraft.metadata.topic_names import (
@@ -74,9 +74,9 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
                 f"the cluster is not empty: it has {len(names)} topics, such as {names[0]!r}; stop its clients and "
                 "delete the topics, or restore one topic with --topic"
             )
-        draft.emit(r.RestoreState(key=request.key))
+        draft.emit(r.RestoreState(key=request.key, ends=_incomplete_ends(request)))
         # The cluster's own restore points lack these topics, so the next one is due.
-        draft.emit(r.LastRestorePoint())
+        draft.emit(r.LastRestorePoint(loss_reports=image.last_restore_point.loss_reports))
         draft.emit(r.ProducerIds(next_id=max(image.next_producer_id, request.saved.next_producer_id) + PRODUCER_IDS))
         for record in (*_settings(request.saved, image, hosts), *_access(request.saved, image)):
             draft.emit(record)
@@ -93,12 +93,21 @@ def _restore_cluster(draft: Draft, request: RestoreMetadata, topics: list[TopicI
             draft.emit(r.RemoveTopic(topic_id=existing))
         # Retry logs and delayed records name topics by their ids.
         _restore_topic(draft, request, topic, (topic.name, topic.topic_id), hosts)
-    draft.emit(r.RestoreState(key=request.key, completed_ms=request.now_ms))
+    draft.emit(r.RestoreState(key=request.key, completed_ms=request.now_ms, ends=_incomplete_ends(request)))
     return False
 
 
+def _incomplete_ends(request: RestoreMetadata) -> tuple[tuple[str, int, int], ...]:
+    topics = request.saved.topics_by_name
+    return tuple(
+        (name, number, request.saved.remote_log(topics[name].topic_id, number).end_offset)
+        for name, number in request.incomplete
+        if name in topics
+    )
+
+
 def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterator[r.Record]:
-    own_keys = {URL_KEY, SKIP_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
+    own_keys = {URL_KEY, *(BACKUP_KEYS & image.cluster_config.keys())}
     for resource, values in saved.configs.items():
         if resource == r.CLUSTER or resource.type not in (r.ResourceType.TOPIC, r.ResourceType.BROKER):
             for key, value in values.items():
@@ -144,7 +153,11 @@ def _restore_topic(
         draft.emit(replace(assignments.new_partition(draft, topic_id, number, replicas), leader_epoch=epoch))
         log = request.saved.remote_log(topic.topic_id, number)
         if log.end_offset:
-            log = replace(log, restored_ms=request.now_ms, is_downloading=downloads and bool(log.chains))
+            state = RemoteState.DOWNLOADING if downloads and log.chains else RemoteState.SERVING
+            log = RemoteLog(start_offset=log.start_offset, chains=log.chains, state=state, restored_ms=request.now_ms)
+            # No copy reads the objects that the cluster's own store has already.
+            is_in_place = request.saved.cluster_id == draft.image.cluster_id and state is RemoteState.SERVING
+            log = replace(log, freed_offset=log.end_offset, scrub_offset=log.start_offset if is_in_place else None)
             draft.emit(r.RemoteLogRecord(topic_id=topic_id, partition=number, log=log))
 
 
@@ -163,7 +176,8 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
             "continue to depend on the source."
         )
     if request.topic and image.topic(topics[0].topic_id):
-        yield f"This is a copy of the present {request.topic}. For an earlier topic with that name, add --at."
+        yield f"This is a copy of the present {request.topic}."
+    yield from _escaped_denials(image, request)
     if request.topic or image.restore.key == request.key:
         return
     if users := sorted(saved.scram_credentials.keys() & image.scram_credentials.keys()):
@@ -172,3 +186,20 @@ def _notes(image: MetadataImage, request: RestoreMetadata, topics: list[TopicIma
         yield "The settings of single brokers are not restored."
     if saved.topic(AUDIT_TOPIC) and image.topic(AUDIT_TOPIC):
         yield f"This cluster keeps its own {AUDIT_TOPIC}. Restore the old one with --topic and --as."
+
+
+def _escaped_denials(image: MetadataImage, request: RestoreMetadata) -> Iterator[str]:
+    """Warn of the rules, present or saved, that protect the records under their old name only."""
+    denials = dict.fromkeys(
+        str(acl)
+        for acl in (*each_acl(image.acls), *each_acl(request.saved.acls))
+        if request.topic
+        and (acl.pattern.kind, acl.entry.permission) == (ResourceKind.TOPIC, Permission.DENY)
+        and acl.pattern.applies_to(request.topic)
+        and not (acl.pattern.applies_to(request.new_name) and acl.entry in image.acls.get(acl.pattern, ()))
+    )
+    if denials:
+        yield (
+            f"WARNING: {len(denials)} ACLs that protected these records do not apply to {request.new_name}, such as "
+            f"{next(iter(denials))}. Add them for that name."
+        )

@@ -145,6 +145,8 @@ class SimulatorOptions(_Section, frozen=True):
     """Files leave the page cache again and again."""
     flaky_store: bool = False
     """The object store is slow, loses requests, and has outages."""
+    damaging_store: bool = False
+    """The object store confirms some uploads of records, but loses or damages them."""
     restores: Annotated[int, Meta(ge=0, le=10)] = 0
     """How many restore points are restored into new clusters at the end."""
     idle_faults: tuple[str, ...] = ()

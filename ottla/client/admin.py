@@ -324,10 +324,13 @@ class Admin(GroupAdmin, LogDirAdmin):
         return await self._ask(lambda stub, timeout: stub.DescribeBackup(pb.DescribeBackupRequest(), timeout=timeout))
 
     async def restore_points(
-        self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None
+        self, url: str = "", *, cluster_id: str = "", at_ms: int | None = None, topic: str = ""
     ) -> pb.ListRestorePointsResponse:
-        """List the restore points up to a time, oldest first. url: of the store; by default the cluster's own."""
-        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms)
+        """List the restore points up to a time, oldest first. url: of the store; by default the cluster's own.
+
+        topic: list only the newest one of each topic that had this name.
+        """
+        request = pb.ListRestorePointsRequest(url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic)
         return await self._ask(lambda stub, timeout: stub.ListRestorePoints(request, timeout=timeout), STORE_TIMEOUT_S)
 
     async def create_restore_point(self, timeout_s: float = 60.0) -> pb.RestorePoint:
@@ -359,12 +362,30 @@ class Admin(GroupAdmin, LogDirAdmin):
         topic: str = "",
         new_name: str = "",
         validate_only: bool = False,
+        topic_id: str = "",
+        partial: bool | None = None,
     ) -> pb.RestoreResponse:
-        """Fill an empty cluster, or restore one topic. Returns when the topics exist; see `backup_status`."""
+        """Fill an empty cluster, or restore one topic. Returns when the topics exist; see `backup_status`.
+
+        topic_id: needed if several topics had that name. partial: needed if the newest restore point is partial; False
+        selects the newest complete one.
+        """
         request = pb.RestoreRequest(
-            url=url, cluster_id=cluster_id, at_ms=at_ms, topic=topic, new_name=new_name, validate_only=validate_only
+            url=url,
+            cluster_id=cluster_id,
+            at_ms=at_ms,
+            topic=topic,
+            new_name=new_name,
+            validate_only=validate_only,
+            topic_id=topic_id,
+            partial=partial,
         )
         return await self._ask(lambda stub, timeout: stub.Restore(request, timeout=timeout), STORE_TIMEOUT_S)
+
+    async def accept_remote_loss(self, loss: pb.RemoteLoss) -> None:
+        """Give up one of the losses that `backup_status` lists, so that readers skip its offsets."""
+        request = pb.AcceptRemoteLossRequest(loss=loss)
+        await self._ask(lambda stub, timeout: stub.AcceptRemoteLoss(request, timeout=timeout))
 
     async def acls(self, matching: pb.Acl | None = None) -> list[pb.Acl]:
         """Return all ACLs, or those that match a filter, whose empty fields match every value."""

@@ -89,6 +89,10 @@ class _Look:
             problems += damage[:DAMAGE_MAX]
             if len(damage) > DAMAGE_MAX:
                 problems.append(f"there are {len(damage) - DAMAGE_MAX} more findings about damage")
+            if any(topic.uses_object_store for topic in topics):
+                self.waits_for = "the state of the backup"
+                if (backup := await admin.backup_status()).loss_count:
+                    problems += [loss.description for loss in backup.losses[:DAMAGE_MAX]] or backup.problems
             warnings = _stray_logs(stray_logs_in(responses))
             warnings += shared_host_warnings(cluster.brokers, placed_partitions(topics))
             if problems:

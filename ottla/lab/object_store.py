@@ -1,4 +1,4 @@
-"""Object stores in memory, with outages, lost responses and late writes."""
+"""Object stores in memory, with outages, lost responses, late writes, and objects that are lost or damaged."""
 
 import asyncio
 import random
@@ -10,8 +10,9 @@ from typing import TypeVar
 
 from ottla.clock import wall_ms
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
-from ottla.cluster.object_storage.chains import object_format
-from ottla.cluster.object_storage.leaders import scheduler, uploads
+from ottla.cluster.object_storage.chains import chain_store, object_format
+from ottla.cluster.object_storage.keys import ObjectName
+from ottla.cluster.object_storage.leaders import uploads
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 T = TypeVar("T")
@@ -20,8 +21,8 @@ LATE_S = 10.0
 _SMALL_LIMITS = {
     (uploads, "CHUNK_BYTES"): 400,
     (uploads, "OBJECT_BYTES"): 1000,
-    (scheduler, "OBJECT_COST_BYTES"): 32,
-    (scheduler, "WASTE_BYTES_MIN"): 500,
+    (uploads, "TAIL_REUSE_MS"): 10_000,
+    (chain_store, "WINDOW_CHUNKS"): 5,
     (object_format, "FAN_OUT"): 3,
     (restore_points, "COLLECTION_INTERVAL_MS"): 4000,
     (garbage_collection, "MIN_AGE_MS"): 20_000,
@@ -55,7 +56,33 @@ class SimObjectStores:
         self.latency_s = 0.01
         self.failure_rate = 0.0
         """The share of requests that fail. A third of these take effect nevertheless, and a third do so later."""
+        self.damage_rate = 0.0
+        """The share of the uploads of records that are confirmed, but lost or damaged."""
+        self.originals: dict[str, bytes] = {}
+        """What was uploaded, for the objects that were lost or damaged."""
+        self.never_intact: set[str] = set()
+        """Those of them whose only damage happened during their upload."""
         self._rng = rng
+
+    def damage(self, where: str) -> None:
+        """Remove an object, truncate it, or flip one of its bits."""
+        data, modified_ms = self.objects.pop(where)
+        self.originals.setdefault(where, data)
+        self.never_intact.discard(where)
+        at = self._rng.randrange(len(data) or 1)
+        if rest := self._rng.choice(
+            (None, data[:at], data[:at] + bytes(byte ^ 1 for byte in data[at : at + 1]) + data[at + 1 :])
+        ):
+            self.objects[where] = rest, modified_ms
+
+    def store_object(self, where: str, data: bytes, modified_ms: int) -> None:
+        """Carry out an upload."""
+        self.objects[where] = data, modified_ms
+        self.originals.pop(where, None)
+        self.never_intact.discard(where)
+        if self.damage_rate and ObjectName.parse(where) and self._rng.random() < self.damage_rate:
+            self.damage(where)
+            self.never_intact.add(where)
 
     def open_store(self, url: str) -> ObjectStore:
         """Return the store of a URL."""
@@ -72,6 +99,15 @@ class SimObjectStores:
                 await asyncio.sleep(self._rng.uniform(0.1, 3))
         finally:
             self.is_down, self.failure_rate, self.latency_s = healthy
+
+    async def damage_uploads(self) -> None:
+        """Lose or damage some uploads, until cancelled."""
+        try:
+            while True:
+                self.damage_rate = self._rng.choice((0, 0.02, 0.2))
+                await asyncio.sleep(self._rng.uniform(0.1, 3))
+        finally:
+            self.damage_rate = 0.0
 
     async def request(self, method: str, where: str, effect: Callable[[], T]) -> T:
         """Carry out a request, or fail. Raises ObjectStoreError."""
@@ -94,11 +130,13 @@ class _SimStore(ObjectStore):
         self.url = url
         self._objects = stores.objects
         self._request = stores.request
+        self._stores = stores
 
     async def put(self, key: str, data: bytes) -> None:
         where, now_ms = f"{self.url}/{key}", wall_ms()
-        assert self._objects.get(where, (data,))[0] == data, f"{where} gets other content (redpanda#9597)"
-        await self._request("put", where, lambda: self._objects.update({where: (data, now_ms)}))
+        is_same = where in self._stores.originals or self._objects.get(where, (data,))[0] == data
+        assert is_same, f"{where} gets other content (redpanda#9597)"
+        await self._request("put", where, lambda: self._stores.store_object(where, data, now_ms))
 
     async def get(self, key: str, start: int, size: int) -> memoryview:
         where = f"{self.url}/{key}"

@@ -216,6 +216,9 @@ class SimCluster:
         self.static = {"replica.lag.time.max.ms": str(lag_time_max_ms or drawn)}
         self.on_opened: Callbacks[Broker] = Callbacks()
         """Runs when a node has opened its data directory, before it talks to others."""
+        self.job_errors: list[Exception] = []
+        """The unexpected errors of object storage. A node survives them, but a simulation fails."""
+        self.on_opened.add(lambda broker: broker.object_storage.unexpected_errors.on_error.add(self.job_errors.append))
         self.nodes = [SimNode(self, node_id) for node_id in range(1, nodes + 1)]
 
     def stream(self, name: str) -> random.Random:
@@ -267,8 +270,10 @@ class SimCluster:
         )
 
     async def stop(self) -> None:
-        """Kill all nodes."""
+        """Kill all nodes. Raises the first of `job_errors`."""
         await self.kill(*self.ids)
+        if self.job_errors:
+            raise self.job_errors[0]
 
     # Nodes.
 

@@ -3329,14 +3329,23 @@ class RestorePoint(_message.Message):
     TOPICS_FIELD_NUMBER: _builtins.int
     PARTITIONS_FIELD_NUMBER: _builtins.int
     SIZE_BYTES_FIELD_NUMBER: _builtins.int
+    SEQUENCE_FIELD_NUMBER: _builtins.int
+    INCOMPLETE_PARTITIONS_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
     key: _builtins.str
     """Of its object, relative to the store's URL."""
     cluster_id: _builtins.str
     time_ms: _builtins.int
-    """It has all records that were committed before this time."""
+    """Unless it is partial, it has all records that were committed before this time."""
     topics: _builtins.int
     partitions: _builtins.int
     size_bytes: _builtins.int
+    sequence: _builtins.int
+    """Orders the restore points of a cluster, whatever its clocks said."""
+    incomplete_partitions: _builtins.int
+    """It is partial if partitions are missing or older in it."""
+    topic_id: _builtins.str
+    """Only in the list for one topic."""
     def __init__(
         self,
         *,
@@ -3346,10 +3355,13 @@ class RestorePoint(_message.Message):
         topics: _builtins.int = ...,
         partitions: _builtins.int = ...,
         size_bytes: _builtins.int = ...,
+        sequence: _builtins.int = ...,
+        incomplete_partitions: _builtins.int = ...,
+        topic_id: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "key", b"key", "partitions", b"partitions", "size_bytes", b"size_bytes", "time_ms", b"time_ms", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "incomplete_partitions", b"incomplete_partitions", "key", b"key", "partitions", b"partitions", "sequence", b"sequence", "size_bytes", b"size_bytes", "time_ms", b"time_ms", "topic_id", b"topic_id", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -3372,7 +3384,7 @@ Global___DescribeBackupRequest: _TypeAlias = DescribeBackupRequest  # noqa: Y015
 
 @_typing.final
 class DescribeBackupResponse(_message.Message):
-    """Only a client with ALTER on the cluster gets url, sources and problems."""
+    """Only a client with ALTER on the cluster gets url, sources, losses and the details of problems."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -3388,6 +3400,8 @@ class DescribeBackupResponse(_message.Message):
     DOWNLOADING_PARTITIONS_FIELD_NUMBER: _builtins.int
     PROBLEMS_FIELD_NUMBER: _builtins.int
     STALE_FIELD_NUMBER: _builtins.int
+    LOSSES_FIELD_NUMBER: _builtins.int
+    LOSS_COUNT_FIELD_NUMBER: _builtins.int
     enabled: _builtins.bool
     """Whether the cluster has an object store."""
     url: _builtins.str
@@ -3395,7 +3409,7 @@ class DescribeBackupResponse(_message.Message):
     restore_point_ms: _builtins.int
     """The time of the newest restore point; 0 if there is none."""
     overdue: _builtins.bool
-    """Whether that is more than three intervals, and at least a minute, ago."""
+    """Whether the newest complete one is more than three intervals, and at least a minute, old."""
     remote_bytes: _builtins.int
     """The size of the topics' records in the cluster's store."""
     depends_on_source: _builtins.bool
@@ -3406,11 +3420,16 @@ class DescribeBackupResponse(_message.Message):
     """Restored partitions that do not serve yet."""
     stale: _builtins.bool
     """The node could not confirm with the controller that this is up to date."""
+    loss_count: _builtins.int
     @_builtins.property
     def sources(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
     def problems(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """What fails on the live nodes; a few sentences for each."""
+        """What is known against a complete restore, and what fails on the live nodes."""
+
+    @_builtins.property
+    def losses(self) -> _containers.RepeatedCompositeFieldContainer[Global___RemoteLoss]:
+        """The first 100 losses that need an operator, and the number of all."""
 
     def __init__(
         self,
@@ -3427,14 +3446,95 @@ class DescribeBackupResponse(_message.Message):
         downloading_partitions: _builtins.int = ...,
         problems: _abc.Iterable[_builtins.str] | None = ...,
         stale: _builtins.bool = ...,
+        losses: _abc.Iterable[Global___RemoteLoss] | None = ...,
+        loss_count: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["depends_on_source", b"depends_on_source", "downloading_partitions", b"downloading_partitions", "enabled", b"enabled", "interval_ms", b"interval_ms", "loss_count", b"loss_count", "losses", b"losses", "overdue", b"overdue", "problems", b"problems", "remote_bytes", b"remote_bytes", "restore_point_ms", b"restore_point_ms", "source_bytes", b"source_bytes", "sources", b"sources", "stale", b"stale", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___DescribeBackupResponse: _TypeAlias = DescribeBackupResponse  # noqa: Y015
+
+@_typing.final
+class RemoteLoss(_message.Message):
+    """Records that are missing or damaged in the object store, and that no disk has."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TOPIC_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTITION_FIELD_NUMBER: _builtins.int
+    FIRST_OFFSET_FIELD_NUMBER: _builtins.int
+    LAST_OFFSET_FIELD_NUMBER: _builtins.int
+    DESCRIPTION_FIELD_NUMBER: _builtins.int
+    topic: _builtins.str
+    topic_id: _builtins.str
+    partition: _builtins.int
+    first_offset: _builtins.int
+    """Both are absent if the offsets are unknown: after a loss of metadata, the leader cannot reach the store."""
+    last_offset: _builtins.int
+    description: _builtins.str
+    def __init__(
+        self,
+        *,
+        topic: _builtins.str = ...,
+        topic_id: _builtins.str = ...,
+        partition: _builtins.int = ...,
+        first_offset: _builtins.int | None = ...,
+        last_offset: _builtins.int | None = ...,
+        description: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_first_offset", b"_first_offset", "_last_offset", b"_last_offset", "first_offset", b"first_offset", "last_offset", b"last_offset"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_first_offset", b"_first_offset", "_last_offset", b"_last_offset", "description", b"description", "first_offset", b"first_offset", "last_offset", b"last_offset", "partition", b"partition", "topic", b"topic", "topic_id", b"topic_id"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__first_offset: _TypeAlias = _typing.Literal["first_offset"]  # noqa: Y015
+    _WhichOneofArgType__first_offset: _TypeAlias = _typing.Literal["_first_offset", b"_first_offset"]  # noqa: Y015
+    _WhichOneofReturnType__last_offset: _TypeAlias = _typing.Literal["last_offset"]  # noqa: Y015
+    _WhichOneofArgType__last_offset: _TypeAlias = _typing.Literal["_last_offset", b"_last_offset"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__first_offset) -> _WhichOneofReturnType__first_offset | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__last_offset) -> _WhichOneofReturnType__last_offset | None: ...
+
+Global___RemoteLoss: _TypeAlias = RemoteLoss  # noqa: Y015
+
+@_typing.final
+class AcceptRemoteLossRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LOSS_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def loss(self) -> Global___RemoteLoss: ...
+    def __init__(
+        self,
+        *,
+        loss: Global___RemoteLoss | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["loss", b"loss"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["loss", b"loss"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptRemoteLossRequest: _TypeAlias = AcceptRemoteLossRequest  # noqa: Y015
+
+@_typing.final
+class AcceptRemoteLossResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AcceptRemoteLossResponse: _TypeAlias = AcceptRemoteLossResponse  # noqa: Y015
 
 @_typing.final
 class ListRestorePointsRequest(_message.Message):
@@ -3443,22 +3543,26 @@ class ListRestorePointsRequest(_message.Message):
     URL_FIELD_NUMBER: _builtins.int
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     AT_MS_FIELD_NUMBER: _builtins.int
+    TOPIC_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """Empty: the cluster's own store."""
     cluster_id: _builtins.str
     """Empty: all clusters that use the store."""
     at_ms: _builtins.int
     """Leaves out later restore points."""
+    topic: _builtins.str
+    """Lists for each topic that had this name only its newest restore point, with the topic's own counts and id."""
     def __init__(
         self,
         *,
         url: _builtins.str = ...,
         cluster_id: _builtins.str = ...,
         at_ms: _builtins.int | None = ...,
+        topic: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "url", b"url"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "topic", b"topic", "url", b"url"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
     _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015
@@ -3627,6 +3731,8 @@ class RestoreRequest(_message.Message):
     TOPIC_FIELD_NUMBER: _builtins.int
     NEW_NAME_FIELD_NUMBER: _builtins.int
     VALIDATE_ONLY_FIELD_NUMBER: _builtins.int
+    TOPIC_ID_FIELD_NUMBER: _builtins.int
+    PARTIAL_FIELD_NUMBER: _builtins.int
     url: _builtins.str
     """Empty: the cluster's own store."""
     cluster_id: _builtins.str
@@ -3638,6 +3744,10 @@ class RestoreRequest(_message.Message):
     new_name: _builtins.str
     """Empty: the topic keeps its name."""
     validate_only: _builtins.bool
+    topic_id: _builtins.str
+    """Needed if several topics had that name."""
+    partial: _builtins.bool
+    """Needed if the newest restore point is partial. True selects it, and false the newest complete one."""
     def __init__(
         self,
         *,
@@ -3647,14 +3757,21 @@ class RestoreRequest(_message.Message):
         topic: _builtins.str = ...,
         new_name: _builtins.str = ...,
         validate_only: _builtins.bool = ...,
+        topic_id: _builtins.str = ...,
+        partial: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "partial", b"partial"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "new_name", b"new_name", "topic", b"topic", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms", "_partial", b"_partial", "at_ms", b"at_ms", "cluster_id", b"cluster_id", "new_name", b"new_name", "partial", b"partial", "topic", b"topic", "topic_id", b"topic_id", "url", b"url", "validate_only", b"validate_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__at_ms: _TypeAlias = _typing.Literal["at_ms"]  # noqa: Y015
     _WhichOneofArgType__at_ms: _TypeAlias = _typing.Literal["_at_ms", b"_at_ms"]  # noqa: Y015
+    _WhichOneofReturnType__partial: _TypeAlias = _typing.Literal["partial"]  # noqa: Y015
+    _WhichOneofArgType__partial: _TypeAlias = _typing.Literal["_partial", b"_partial"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__at_ms) -> _WhichOneofReturnType__at_ms | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__partial) -> _WhichOneofReturnType__partial | None: ...
 
 Global___RestoreRequest: _TypeAlias = RestoreRequest  # noqa: Y015
 

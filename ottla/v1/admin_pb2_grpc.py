@@ -221,6 +221,11 @@ class AdminServiceStub(object):
                 request_serializer=ottla_dot_v1_dot_admin__pb2.RestoreRequest.SerializeToString,
                 response_deserializer=ottla_dot_v1_dot_admin__pb2.RestoreResponse.FromString,
                 _registered_method=True)
+        self.AcceptRemoteLoss = channel.unary_unary(
+                '/ottla.v1.AdminService/AcceptRemoteLoss',
+                request_serializer=ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossRequest.SerializeToString,
+                response_deserializer=ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossResponse.FromString,
+                _registered_method=True)
         self.DescribeAcls = channel.unary_unary(
                 '/ottla.v1.AdminService/DescribeAcls',
                 request_serializer=ottla_dot_v1_dot_admin__pb2.DescribeAclsRequest.SerializeToString,
@@ -493,6 +498,13 @@ class AdminServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AcceptRemoteLoss(self, request, context):
+        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
     def DescribeAcls(self, request, context):
         """These four fail with SECURITY_DISABLED on a node without an authorizer.
         """
@@ -718,6 +730,11 @@ def add_AdminServiceServicer_to_server(servicer, server):
                     servicer.Restore,
                     request_deserializer=ottla_dot_v1_dot_admin__pb2.RestoreRequest.FromString,
                     response_serializer=ottla_dot_v1_dot_admin__pb2.RestoreResponse.SerializeToString,
+            ),
+            'AcceptRemoteLoss': grpc.unary_unary_rpc_method_handler(
+                    servicer.AcceptRemoteLoss,
+                    request_deserializer=ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossRequest.FromString,
+                    response_serializer=ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossResponse.SerializeToString,
             ),
             'DescribeAcls': grpc.unary_unary_rpc_method_handler(
                     servicer.DescribeAcls,
@@ -1751,6 +1768,33 @@ class AdminService(object):
             '/ottla.v1.AdminService/Restore',
             ottla_dot_v1_dot_admin__pb2.RestoreRequest.SerializeToString,
             ottla_dot_v1_dot_admin__pb2.RestoreResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AcceptRemoteLoss(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/ottla.v1.AdminService/AcceptRemoteLoss',
+            ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossRequest.SerializeToString,
+            ottla_dot_v1_dot_admin__pb2.AcceptRemoteLossResponse.FromString,
             options,
             channel_credentials,
             insecure,

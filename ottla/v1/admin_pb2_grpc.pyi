@@ -85,6 +85,8 @@ class AdminServiceStub:
     """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
     Restore: _grpc.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]
     """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+    AcceptRemoteLoss: _grpc.UnaryUnaryMultiCallable[_admin_pb2.AcceptRemoteLossRequest, _admin_pb2.AcceptRemoteLossResponse]
+    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
     DescribeAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _grpc.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]
@@ -151,6 +153,8 @@ class AdminServiceAsyncStub(AdminServiceStub):
     """Reads records back for about a second. Repeat the call, at any node, while the response has a position."""
     Restore: _aio.UnaryUnaryMultiCallable[_admin_pb2.RestoreRequest, _admin_pb2.RestoreResponse]  # type: ignore[assignment]
     """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+    AcceptRemoteLoss: _aio.UnaryUnaryMultiCallable[_admin_pb2.AcceptRemoteLossRequest, _admin_pb2.AcceptRemoteLossResponse]  # type: ignore[assignment]
+    """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
     DescribeAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.DescribeAclsRequest, _admin_pb2.DescribeAclsResponse]  # type: ignore[assignment]
     """These four fail with SECURITY_DISABLED on a node without an authorizer."""
     CreateAcls: _aio.UnaryUnaryMultiCallable[_admin_pb2.CreateAclsRequest, _admin_pb2.CreateAclsResponse]  # type: ignore[assignment]
@@ -436,6 +440,14 @@ class AdminServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_admin_pb2.RestoreResponse, _abc.Awaitable[_admin_pb2.RestoreResponse]]:
         """Responds when the topics exist; DescribeBackup shows the rest. To continue the restore of a cluster, call it again."""
+
+    @_abc_1.abstractmethod
+    def AcceptRemoteLoss(
+        self,
+        request: _admin_pb2.AcceptRemoteLossRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_admin_pb2.AcceptRemoteLossResponse, _abc.Awaitable[_admin_pb2.AcceptRemoteLossResponse]]:
+        """Gives up records that are lost in the object store, exactly as DescribeBackup lists them."""
 
     @_abc_1.abstractmethod
     def DescribeAcls(

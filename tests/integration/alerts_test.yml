@@ -22,6 +22,8 @@ tests:
       - {series: 'ottla_backup_age_seconds{instance="b"}', values: "9000x30"}
       - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
       - {series: 'ottla_object_store_failed_requests_total{instance="a"}', values: "0x22 3x8"}
+      - {series: 'ottla_object_store_job_errors_total{instance="a"}', values: "3x30"}
+      - {series: 'ottla_remote_losses{instance="a"}', values: "0x26 1x4"}
       - {series: 'ottla_disk_free_bytes{instance="a"}', values: "50x30"}
       - {series: 'ottla_disk_size_bytes{instance="a"}', values: "100x30"}
       - {series: 'ottla_clock_offset_seconds{instance="a"}', values: "0x30"}
@@ -72,6 +74,8 @@ tests:
       - {series: 'ottla_backup_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'ottla_backup_interval_seconds{instance="a"}', values: "300x30"}
       - {series: 'ottla_object_store_failed_requests_total{instance="a"}', values: "0+2x30"}
+      - {series: 'ottla_object_store_job_errors_total{instance="a"}', values: "0+1x30"}
+      - {series: 'ottla_remote_losses{instance="a"}', values: "1x30"}
       - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="certificate"}', values: "29x30"}
       - {series: 'ottla_tls_expiry_days{instance="a",listener="KAFKA",kind="ca"}', values: "31x30"}
       - {series: 'ottla_tls_outdated{instance="a",listener="KAFKA"}', values: "1x30"}
@@ -101,6 +105,8 @@ tests:
           - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
           - {labels: '{alertname="OttlaBackupIsOld"}', value: 1}
           - {labels: '{alertname="OttlaObjectStoreFails"}', value: 1}
+          - {labels: '{alertname="OttlaRemoteRecordsAreLost"}', value: 1}
+          - {labels: '{alertname="OttlaObjectStoreJobFails"}', value: 1}
           - {labels: '{alertname="OttlaNodeIsSlow"}', value: 1}
           - {labels: '{alertname="OttlaFilesRunOut"}', value: 1}
           - {labels: '{alertname="OttlaCertificateExpires"}', value: 1}

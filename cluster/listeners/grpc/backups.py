@@ -1,6 +1,7 @@
 """AdminService: backups and restores."""
 
 from typing import NamedTuple
+from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
@@ -9,7 +10,8 @@ from ottla.cluster.listeners.grpc.errors import abort, or_abort, to_proto
 from ottla.cluster.listeners.grpc.transaction_admin import GrpcTransactionAdmin
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore
-from ottla.cluster.object_storage.service import ObjectStorageService
+from ottla.cluster.object_storage.service import ObjectStorageService, PartitionLoss
+from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.security.audit.changes import UNCONFIRMED
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
@@ -22,6 +24,7 @@ from ottla.v1 import admin_pb2 as pb
 
 DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S = 60.0, 3600.0
 RESPONSE_S = 3.0
+PROBLEMS_MAX, LOSSES_MAX = 10, 100
 
 
 class BackupServices(NamedTuple):
@@ -51,24 +54,64 @@ class GrpcBackups(GrpcTransactionAdmin):
             downloading_partitions=status.downloading_partitions,
             stale=not is_current,
         )
+        losses = [loss for loss in status.losses if loss.needs_operator]
+        response.loss_count = len(losses)
+        problems = [*map(str, (losses or status.losses)[:PROBLEMS_MAX]), *status.problems]
+        if (more := len(losses or status.losses) - PROBLEMS_MAX) > 0:
+            problems.append(f"there are {more} more losses")
+        problems += await self._backups.storage.problems()
         if self._may_see_stores(context):
             response.url = status.url
             response.sources.extend(status.sources)
-            response.problems.extend(await self._backups.storage.problems())
+            response.problems.extend(problems)
+            response.losses.extend(map(_remote_loss, losses[:LOSSES_MAX]))
+        elif problems:
+            response.problems.append("the backup has problems, which a client with ALTER on the cluster can see")
         return response
+
+    async def AcceptRemoteLoss(
+        self, request: pb.AcceptRemoteLossRequest, context: Context
+    ) -> pb.AcceptRemoteLossResponse:
+        """Give up records that are lost in the store."""
+        await or_abort(self._admin.confirm_acls(), context)
+        await self._admin.catch_up()
+        loss, storage = request.loss, self._backups.storage
+        identity = TopicIdPartition(await _topic_id(context, loss.topic_id), loss.partition)
+        offsets = range(loss.first_offset, loss.last_offset + 1) if loss.HasField("first_offset") else None
+        accepted = await or_abort(storage.accept_loss(identity, offsets), context)
+        extent = f"{loss.first_offset}-{loss.last_offset}" if offsets else "unknown"
+        resource = f"remote records:{accepted.topic}-{loss.partition}:{extent}"
+        storage.on_audit_event.run(
+            AuditEvent.of_caller(AuditKind.RECORDS_DELETED, self._caller(context), resource=resource)
+        )
+        return pb.AcceptRemoteLossResponse()
 
     async def ListRestorePoints(
         self, request: pb.ListRestorePointsRequest, context: Context
     ) -> pb.ListRestorePointsResponse:
         """List the newest restore points in a store."""
-        url = await self._checked_url(context, request.url)
-        stored = await or_abort(self._backups.storage.runtime.catalog.restore_points(url), context)
+        url, catalog = (
+            await self._checked_url(context, request.url, request.topic),
+            self._backups.storage.runtime.catalog,
+        )
+        stored = await or_abort(catalog.restore_points(url), context)
         points = [
             point
             async for point in in_slices(stored)
             if request.cluster_id in ("", point.cluster_id)
             and (not request.HasField("at_ms") or point.time_ms <= request.at_ms)
         ]
+        if request.topic:
+            topics, errors = await or_abort(catalog.topics_named(url, points, request.topic), context)
+            for error in errors.values():
+                await abort(context, InvalidRequestError(f"{error}: delete this object, or give a time with --at"))
+            listed = [
+                _restore_point(point._replace(topics=1, partitions=topic.partitions, size_bytes=topic.size_bytes))
+                for point, topic in topics.items()
+            ]
+            for message, point, topic in zip(listed, topics, topics.values(), strict=True):
+                message.key, message.topic_id = point.key, str(topic.topic_id)
+            return pb.ListRestorePointsResponse(restore_points=listed)
         newest = [_restore_point(point) async for point in in_slices(points[-ENTRIES_MAX:])]
         return pb.ListRestorePointsResponse(restore_points=newest, omitted=len(points) - len(newest))
 
@@ -101,7 +144,11 @@ class GrpcBackups(GrpcTransactionAdmin):
         topic, new_name, storage = request.topic, request.new_name, self._backups.storage
         url = await self._checked_url(context, request.url, request.cluster_id, topic, new_name)
         at_ms = request.at_ms if request.HasField("at_ms") else None
-        restore = Restore(request.url, request.cluster_id, at_ms, topic, new_name, request.validate_only)
+        topic_id = await _topic_id(context, request.topic_id) if request.topic_id else None
+        partial = request.partial if request.HasField("partial") else None
+        restore = Restore(
+            request.url, request.cluster_id, at_ms, topic, new_name, request.validate_only, topic_id, partial
+        )
         caller, resource = self._caller(context), f"topic:{new_name or topic}" if topic else "cluster:"
         origin = f"{topic or 'everything'} from {url}"
         # A restore that fails or is cancelled may have been carried out in part.
@@ -148,4 +195,21 @@ def _restore_point(point: RestorePoint) -> pb.RestorePoint:
         topics=point.topics,
         partitions=point.partitions,
         size_bytes=point.size_bytes,
+        sequence=point.sequence,
+        incomplete_partitions=point.incomplete_partitions,
     )
+
+
+def _remote_loss(loss: PartitionLoss) -> pb.RemoteLoss:
+    topic_id, partition = loss.identity
+    message = pb.RemoteLoss(topic=loss.topic, topic_id=str(topic_id), partition=partition, description=str(loss))
+    if loss.loss is not None:
+        message.first_offset, message.last_offset = loss.loss.start_offset, loss.loss.end_offset - 1
+    return message
+
+
+async def _topic_id(context: Context, text: str) -> UUID:
+    try:
+        return UUID(text)
+    except ValueError:
+        await abort(context, InvalidRequestError(f"{text[:50]!r} is not a topic id: take one from the list"))

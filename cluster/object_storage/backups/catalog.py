@@ -1,40 +1,75 @@
 """The restore points in a store. Each is one object: a snapshot of the metadata with the remote logs of its cut."""
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
+from itertools import pairwise
 from typing import NamedTuple
+from uuid import UUID
 
 import msgspec
 from msgspec.structs import replace
 
 from ottla import formats
+from ottla.cluster.object_storage.backups.expiry import expired_points
+from ottla.cluster.object_storage.chains.chain_store import LOST
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, cluster_key
+from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.stores import Stores
+from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.errors import OttlaError
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, snapshot_records
+from ottla.kraft.metadata.remote_log import Loss
+from ottla.object_store.store import DamagedObjectError
 from ottla.object_store.urls import normalized_url
 
 RESTORE_POINT_BYTES_MAX = 256 << 20
+READS_MAX = 16
 _VERSION = b"\x01"
 
 
 class SavedMetadata(NamedTuple):
-    """The content of a restore point. static: the broker settings of the node that has written it."""
+    """The content of a restore point. static: the broker settings of the node that has written it.
+
+    incomplete: the topic and number of the partitions that are missing or older.
+    """
 
     image: MetadataImage
     static: Mapping[str, str]
+    incomplete: tuple[tuple[str, int], ...]
+    has_authorizer: bool
+
+
+class SavedTopic(NamedTuple):
+    """A topic in a restore point."""
+
+    topic_id: UUID
+    partitions: int
+    size_bytes: int
+
+
+class _Content(msgspec.Struct, array_like=True):
+    """topics: repeats a part of the snapshot, which takes long to decode."""
+
+    url: str
+    static: dict[str, str]
+    has_authorizer: bool
+    incomplete: tuple[tuple[str, int], ...]
+    topics: dict[str, SavedTopic]
+    snapshot: bytes
 
 
 class Catalog:
     """Lists, reads, writes and deletes restore points. All methods raise ObjectStoreError."""
 
-    def __init__(self, node: StorageDependencies, stores: Stores) -> None:
+    def __init__(self, node: StorageDependencies, stores: Stores, commits: RemoteLogCommits) -> None:
+        self._commits = commits
         self.stores = stores
         self.in_use = asyncio.Lock()
         """No restore point expires between its choice for a restore and the commit of that restore."""
@@ -48,69 +83,138 @@ class Catalog:
             raise InvalidRequestError(f"the URL of the backup is invalid: {error}") from None
 
     async def restore_points(self, url: str, cluster_id: str = "") -> list[RestorePoint]:
-        """Return the restore points of one cluster or of all, oldest first."""
+        """Return the restore points of one cluster or of all, each cluster's oldest first."""
+        last, own_id = self._node.metadata.image.last_restore_point, self._node.cluster_id
         listing = self.stores.listing(url, f"{RESTORE_POINTS}/{cluster_id}".removesuffix("/"))
         points = [point async for stored in listing if (point := RestorePoint.parse(stored.key))]
-        return sorted(points, key=lambda point: point.time_ms)
+        if cluster_id in ("", own_id) and not any(
+            point.cluster_id == own_id and point.sequence >= last.sequence for point in points
+        ):
+            await self._report_if_newest(url, last.sequence, "the store does not list the newest restore point")
+        return sorted(points, key=lambda point: (point.cluster_id, point.sequence, point.time_ms))
 
-    async def save(self, image: MetadataImage, time_ms: int) -> RestorePoint:
-        """Write a restore point to the store that the image names."""
-        point, data = await self._node.disk.work(partial(_encode, image, self._node.config.static, time_ms))
+    async def save(
+        self, image: MetadataImage, incomplete: Iterable[tuple[str, int]], sequence: int, time_ms: int
+    ) -> RestorePoint:
+        """Write a restore point to the store that the image names, and read it back."""
+        config = self._node.config
+        saved = SavedMetadata(image, config.static, tuple(sorted(incomplete)), bool(config.authorizer_class_name))
+        point, data = await self._node.disk.work(partial(_encode, saved, sequence, time_ms))
         with self.stores.using(store_url(image)) as store:
             if image.last_restore_point.url != store.url:
                 await store.put(cluster_key(image.cluster_id), _VERSION)
             await store.put(point.key, data)
+            try:
+                await self._read(store.url, point)
+            except DamagedObjectError:
+                await store.delete(point.key)
+                raise
         return point
+
+    async def _read(self, url: str, point: RestorePoint) -> _Content:
+        try:
+            with self.stores.using(url) as store:
+                data = await store.get(point.key, 0, RESTORE_POINT_BYTES_MAX)
+                return await self._node.disk.work(partial(_decode, data, f"{url}/{point.key}", point))
+        except LOST as error:
+            if point.cluster_id == self._node.cluster_id:
+                await self._report_if_newest(url, point.sequence, str(error))
+            raise
+
+    async def _report_if_newest(self, url: str, sequence: int, reason: str) -> None:
+        last = self._node.metadata.image.last_restore_point
+        if (last.url, last.sequence, last.is_damaged) == (url, sequence, False) and url == self._node.url:
+            # A report without offsets marks only the restore point.
+            await self._commits.report_losses(TopicIdPartition(UUID(int=0), 0), [Loss(0, 0, reason)])
 
     async def load(self, url: str, point: RestorePoint) -> SavedMetadata:
         """Read a restore point. Also raises UnknownFormatError, UnreadableMetadataError."""
-        with self.stores.using(url) as store:
-            data = await store.get(point.key, 0, RESTORE_POINT_BYTES_MAX)
-            return await self._node.disk.work(partial(_decode, data, url, point))
+        return await self._node.disk.work(partial(_replay, await self._read(url, point), url, point))
 
-    def is_expired(self, point: RestorePoint) -> bool:
-        """Return whether a restore point of this cluster is older than `backup.retention.ms`."""
-        clock = self._node.clock
-        return clock.may_delete and clock.wall_ms() - point.time_ms > int(self._node.setting("backup.retention.ms"))
+    async def topics_named(
+        self, url: str, points: Sequence[RestorePoint], name: str
+    ) -> tuple[dict[RestorePoint, SavedTopic], dict[RestorePoint, OttlaError]]:
+        """Return each topic that had a name, by the newest of these restore points that has it, oldest first. The
+        second result has the damaged restore points that it has met.
 
-    async def delete_expired(self, url: str, newest: RestorePoint) -> list[RestorePoint]:
+        A topic id never returns, so the restore points between two with the same id are not read.
+        """
+        errors: dict[RestorePoint, OttlaError] = {}
+        topics: dict[int, SavedTopic | None] = {}
+
+        async def read(index: int) -> OttlaError | None:
+            try:
+                topics[index] = (await self._read(url, points[index])).topics.get(name)
+            except LOST as error:
+                topics[index], errors[points[index]] = None, error
+            except OttlaError as error:
+                return error
+            return None
+
+        unread = sorted({0, len(points) - 1}) if points else []
+        while unread:
+            for error in filter(None, await asyncio.gather(*map(read, unread[:READS_MAX]))):
+                raise error
+            ids = {index: topic.topic_id if topic else index for index, topic in topics.items()}
+            unread = [(a + b) // 2 for a, b in pairwise(sorted(ids)) if b - a > 1 and ids[a] != ids[b]]
+        newest = {topic.topic_id: (index, topic) for index, topic in sorted(topics.items()) if topic}
+        return {points[index]: topic for index, topic in sorted(newest.values())}, errors
+
+    async def delete_expired(self, url: str) -> list[RestorePoint]:
         """Delete the old restore points of this cluster, and return the others."""
-        kept = []
+        node = self._node
         async with self.in_use:
-            for point in await self.restore_points(url, self._node.cluster_id):
-                if point.time_ms < newest.time_ms and self.is_expired(point):
-                    with self.stores.using(url) as store:
-                        await store.delete(point.key)
-                else:
-                    kept.append(point)
-        return kept
+            points = await self.restore_points(url, node.cluster_id)
+            limits = node.setting("backup.retention.ms"), node.setting("backup.interval.ms")
+            expired = set(expired_points(points, node.clock.wall_ms(), *limits) if node.clock.may_delete else ())
+            assert not expired.intersection(points[-1:]), points
+            for point in filter(expired.__contains__, points):
+                with self.stores.using(url) as store:
+                    await store.delete(point.key)
+        return [point for point in points if point not in expired]
 
 
-def _encode(image: MetadataImage, static: Mapping[str, str], time_ms: int) -> tuple[RestorePoint, bytes]:
+def _encode(saved: SavedMetadata, sequence: int, time_ms: int) -> tuple[RestorePoint, bytes]:
+    image = saved.image
+    topics = {
+        topic.name: SavedTopic(
+            topic_id, len(topic.partitions), sum(log.size_bytes for log in image.remote_logs.get(topic_id, {}).values())
+        )
+        for topic_id, topic in image.topics_by_id.items()
+    }
     snapshot = records.encode(snapshot_records(replace(image, term_starts=())), image.metadata_level)
-    data = _VERSION + msgspec.msgpack.encode((store_url(image), dict(static), snapshot))
-    partitions = sum(len(topic.partitions) for topic in image.topics_by_id.values())
-    size_bytes = sum(log.size_bytes for logs in image.remote_logs.values() for log in logs.values())
-    return RestorePoint(image.cluster_id, time_ms, len(image.topics_by_id), partitions, size_bytes, digest(data)), data
+    content = _Content(store_url(image), dict(saved.static), saved.has_authorizer, saved.incomplete, topics, snapshot)
+    data = _VERSION + msgspec.msgpack.encode(content)
+    counts = (
+        len(topics),
+        sum(topic.partitions for topic in topics.values()),
+        sum(topic.size_bytes for topic in topics.values()),
+    )
+    return RestorePoint(image.cluster_id, sequence, time_ms, *counts, len(saved.incomplete), digest(data)), data
 
 
-def _decode(data: memoryview, url: str, point: RestorePoint) -> SavedMetadata:
-    where = f"{url}/{point.key}"
+def _decode(data: memoryview, where: str, point: RestorePoint) -> _Content:
     if not data or digest(data) != point.digest:
         raise damaged(where, "its metadata")
     formats.RESTORE_POINT.check(data[0], where)
-    delta = MetadataDelta(EMPTY_IMAGE)
     try:
-        saved_url, static, snapshot = msgspec.msgpack.decode(data[1:], type=tuple[str, dict[str, str], bytes])
-        for record in records.decode(snapshot):
+        return msgspec.msgpack.decode(data[1:], type=_Content)
+    except msgspec.MsgspecError as error:
+        raise damaged(where, "its metadata") from error
+
+
+def _replay(content: _Content, url: str, point: RestorePoint) -> SavedMetadata:
+    # The backup may have been copied to another bucket or folder.
+    urls, delta = {content.url: url, "": ""}, MetadataDelta(EMPTY_IMAGE)
+    try:
+        for record in records.decode(content.snapshot):
             if isinstance(record, records.RemoteLogRecord):
-                # The backup may have been copied to another bucket or folder.
                 chains = tuple(
-                    replace(chain, url=url if chain.url == saved_url else normalized_url(chain.url))
+                    replace(chain, url=urls[chain.url] if chain.url in urls else normalized_url(chain.url))
                     for chain in record.log.chains
                 )
                 record = replace(record, log=replace(record.log, chains=chains))
             delta.replay(record)
-    except (msgspec.MsgspecError, ValueError) as error:
-        raise damaged(where, "its metadata") from error
-    return SavedMetadata(delta.apply(0, 0), static)
+    except ValueError as error:
+        raise damaged(f"{url}/{point.key}", "its metadata") from error
+    return SavedMetadata(delta.apply(0, 0), content.static, content.incomplete, content.has_authorizer)

@@ -59,15 +59,21 @@ _SUFFIXES = {RETRY_LOG: Kind.RETRY_LOGS, DEAD_LETTERS: Kind.DEAD_LETTERS}
 
 
 class ConsistentCut:
-    """One attempt of the active controller. It fails if a partition changes its leader before it is uploaded."""
+    """One attempt of the active controller. It fails if a partition changes its leader before it is uploaded.
 
-    def __init__(self, node: StorageDependencies, peers: StoragePeers) -> None:
+    may_be_partial: a partition that cannot take part gets what it had uploaded before, and is listed in `incomplete`.
+    """
+
+    def __init__(self, node: StorageDependencies, peers: StoragePeers, *, may_be_partial: bool) -> None:
+        self.incomplete: set[tuple[str, int]] = set()
+        self._may_be_partial = may_be_partial
         self._node = node
         self._peers = peers
         self._cut_id = node.random_name()
         self._brokers = [broker.node_id for broker in node.metadata.image.brokers.values() if not broker.fenced]
         self._asked: dict[TopicIdPartition, PartitionRegistration] = {}
         self._missing: set[TopicIdPartition] = set()
+        self._skipped: set[TopicIdPartition] = set()
 
     async def upload(self) -> MetadataImage:
         """Return the metadata of the cut once the store has all its records. Raises OttlaError."""
@@ -89,6 +95,10 @@ class ConsistentCut:
                 await asyncio.gather(*(self._peers.call_or_none(node_id, end, CALL_S) for node_id in self._brokers))
         if store_url(image) != self._node.url or image.restore != restore:
             raise BackupError("the object store has just changed, or a restore has begun")
+        async for topic_id, number in in_slices(sorted(self._skipped)):
+            if (skipped := image.topic(topic_id)) is not None:
+                self.incomplete.add((skipped.name, number))
+                logs.setdefault(topic_id, {}).setdefault(number, first.remote_log(topic_id, number))
         delta = MetadataDelta(replace(image, remote_logs={key: logs[key] for key in logs if key in image.topics_by_id}))
         for topic_id, topic in image.topics_by_id.items():
             if topic.name == TRANSACTIONS_TOPIC or self._node.metadata.image.topic(topic_id) is None:
@@ -101,7 +111,7 @@ class ConsistentCut:
         if image.restore.key and not image.restore.is_complete:
             raise BackupError("a restore was interrupted: run it again")
         async for topic, number, registration in in_slices(image.partitions()):
-            if registration.leader not in self._brokers:
+            if registration.leader not in self._brokers and not self._may_be_partial:
                 raise BackupError(f"{topic.name}-{number} has no leader: start one of its replicas")
 
     async def _current_image(self) -> MetadataImage:
@@ -111,11 +121,17 @@ class ConsistentCut:
     async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
         """A partition that is created after its step is empty in the restore point."""
         image = await self._current_image()
-        steps = {node_id: CutStep(self._cut_id, [], [], is_first, not noted) for node_id in self._brokers}
+        steps = {
+            node_id: CutStep(self._cut_id, [], [], is_first, not noted, self._may_be_partial)
+            for node_id in self._brokers
+        }
         async for topic in in_slices(image.topics_by_id.values()):
             kind = _INTERNAL.get(topic.name) or _SUFFIXES.get(topic.name.rpartition(".")[2], Kind.OTHER)
             for number, registration in topic.partitions.items() if kind is held or kind in noted else ():
                 identity, step = TopicIdPartition(topic.topic_id, number), steps.get(registration.leader)
+                if step is None and self._may_be_partial:
+                    self._skipped.add(identity)
+                    continue
                 if step is None:
                     raise BackupError(f"{topic.name}-{number} has just changed its leader")
                 self._asked.setdefault(identity, registration)
@@ -123,7 +139,8 @@ class ConsistentCut:
                 if kind in noted:
                     self._missing.add(identity)
         needed = {node_id: step for node_id, step in steps.items() if is_first or step.hold or step.note}
-        await call_nodes(self._peers, needed, CALL_S)
+        for reply in await call_nodes(self._peers, needed, CALL_S):
+            self.incomplete.update(reply.incomplete)
         return image
 
     async def _check_leaders(self, identities: Iterable[TopicIdPartition]) -> None:
@@ -142,7 +159,10 @@ class ConsistentCut:
             for reply in await call_nodes(self._peers, dict.fromkeys(nodes, CollectCut(self._cut_id)), CALL_S):
                 for identity, log in reply.logs:
                     self._missing.discard(identity)
-                    logs.setdefault(identity.topic_id, {})[identity.partition] = log
+                    if log is None:
+                        self._skipped.add(identity)
+                    else:
+                        logs.setdefault(identity.topic_id, {})[identity.partition] = log
             await self._check_leaders(self._missing)
             nodes = sorted({self._asked[identity].leader for identity in self._missing})
         return logs

@@ -1,19 +1,16 @@
 """Deletes this cluster's objects that neither the metadata nor a kept restore point needs.
 
-It reads no manifest. An object is needed if it overlaps the offsets for which some topic uses its folder. These have no
-end for the topic that uploads there. So objects whose commits were lost in a recovery of the quorum stay, and so does
-the last upload of a deposed leader.
+It reads no manifest: the name of an object has its offsets.
 """
-
-from math import inf
-from uuid import UUID
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.object_storage.backups.catalog import Catalog
+from ottla.cluster.object_storage.backups.expiry import UsedOffsets
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import RESTORE_POINTS, ObjectName, RestorePoint, logs_folder
+from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, logs_folder, partition_folder
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.object_store.store import MissingObjectError
+from ottla.kraft.metadata.remote_log import RemoteState
+from ottla.object_store.store import DamagedObjectError, MissingObjectError
 
 MIN_AGE_MS = 24 * 3_600_000
 """A younger object may still be committed."""
@@ -28,8 +25,9 @@ class GarbageCollection:
         self._url = url
         self._kept = kept
         self._image = node.metadata.image
-        self._used: dict[str, dict[UUID, tuple[int, float]]] = {}
-        """The first offset and the end, by folder and topic id. A restored topic shares the folder of its original."""
+        self._used = UsedOffsets()
+        self._searched: set[str] = set()
+        """The folders of partitions that may need objects which the metadata has lost."""
 
     async def delete_unused(self) -> int:
         """Return the number of deleted objects. Raises OttlaError, also if a kept restore point cannot be read."""
@@ -38,8 +36,12 @@ class GarbageCollection:
         for point in self._kept:
             try:
                 await self._mark((await self._catalog.load(self._url, point)).image)
+            except DamagedObjectError as error:
+                raise DamagedObjectError(f"{error}: delete this object, or put an intact copy back") from error
             except MissingObjectError:
-                if not self._catalog.is_expired(point):
+                # It may have expired since.
+                present = await self._catalog.restore_points(self._url, node.cluster_id)
+                if point in present or not present:
                     raise
         # A topic may have been restored from a restore point that has expired since.
         await node.driver.read()
@@ -49,8 +51,7 @@ class GarbageCollection:
         now_ms = max([stored.modified_ms async for stored in points if stored.key == self._kept[-1].key], default=0)
         deleted = 0
         async for stored in stores.listing(self._url, logs_folder(node.cluster_id)):
-            name, used = ObjectName.parse(stored.key), self._used.get(stored.key.rpartition("/")[0], {}).values()
-            is_needed = name and any(start < name.end_offset and name.base_offset < end for start, end in used)
+            is_needed = self._used.is_needed(stored.key) or stored.key.rsplit("/", 2)[0] in self._searched
             if not is_needed and now_ms - stored.modified_ms > MIN_AGE_MS:
                 with stores.using(self._url) as store:
                     await store.delete(stored.key)
@@ -58,10 +59,8 @@ class GarbageCollection:
         return deleted
 
     async def _mark(self, image: MetadataImage) -> None:
-        logs = ((topic_id, log) for topic_id, logs in image.remote_logs.items() for log in logs.values())
-        async for topic_id, log in in_slices(logs):
-            # The URL is not compared, because two URLs may lead to one store.
-            for chain in log.chains:
-                used = self._used.setdefault(chain.folder, {})
-                start, end = used.get(topic_id) or (log.start_offset, inf if f"/{topic_id}/" in chain.folder else 0)
-                used[topic_id] = min(start, log.start_offset), max(end, chain.end_offset)
+        logs = ((topic_id, *entry) for topic_id, logs in image.remote_logs.items() for entry in logs.items())
+        async for topic_id, number, log in in_slices(logs):
+            self._used.add_log(topic_id, log)
+            if log.state is RemoteState.SEARCHING:
+                self._searched.add(partition_folder(self._node.cluster_id, topic_id, number))

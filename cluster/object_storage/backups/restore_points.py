@@ -2,8 +2,8 @@
 
 import asyncio
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, suppress
 
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.object_storage.backups.catalog import Catalog
@@ -13,6 +13,7 @@ from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import BackupError, StoragePeers
 from ottla.cluster.object_storage.stores import StoreCheck
+from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.image import MetadataImage
@@ -25,15 +26,26 @@ log = get_logger("object_storage")
 
 CHECK_S, RETRY_S_MAX = 1.0, 30.0
 COLLECTION_INTERVAL_MS = 6 * 3_600_000
-_FAILED = "no restore point"
+PARTIAL_AFTER_MS = 4000
+"""Attempts must have failed for this long before a restore point may be partial. A failover is over by then."""
+REPLACE_DAMAGED_MS = 10_000
+NAMED_MAX = 5
+_FAILED, _NOT_COLLECTED = "no restore point", "unused objects not deleted"
 
 
 class RestorePoints:
     """Its schedule follows from the metadata, so a new controller continues it."""
 
     def __init__(
-        self, node: StorageDependencies, catalog: Catalog, store_check: StoreCheck, peers: StoragePeers
+        self,
+        node: StorageDependencies,
+        catalog: Catalog,
+        store_check: StoreCheck,
+        peers: StoragePeers,
+        errors: UnexpectedErrors,
     ) -> None:
+        self._errors = errors
+        self._failing_since_ms: int | None = None
         self._node = node
         self._catalog = catalog
         self._store_check = store_check
@@ -55,9 +67,11 @@ class RestorePoints:
             pause_s = CHECK_S
             while True:
                 await asyncio.sleep(pause_s)
-                with self._reporting(_FAILED):
-                    if self._is_due():
+                if self._is_due():
+                    with suppress(OttlaError):
                         await self.create()
+                elif not self._node.controller.active:
+                    self._failures.clear()
                 pause_s = min(2 * pause_s, RETRY_S_MAX) if _FAILED in self._failures else CHECK_S
 
     def _is_due(self) -> bool:
@@ -65,7 +79,10 @@ class RestorePoints:
         if not node.controller.active or not node.url or self._turn.locked():
             return False
         last = image.last_restore_point
-        if last.url != node.url or abs(node.clock.wall_ms() - last.time_ms) >= node.setting("backup.interval.ms"):
+        age_ms = abs(node.clock.wall_ms() - last.time_ms)
+        if last.url != node.url or _FAILED in self._failures or age_ms >= node.setting("backup.interval.ms"):
+            return True
+        if last.is_damaged and age_ms >= REPLACE_DAMAGED_MS and not _has_losses(image):
             return True
         return bool(last.sources) and not any(self._sources(image))
 
@@ -74,45 +91,88 @@ class RestorePoints:
         return (chain.url for chain in chains if not self._node.owns(chain))
 
     async def create(self) -> RestorePoint:
-        """Make one attempt. Raises OttlaError."""
+        """Make one attempt. Raises OttlaError; the schedule then continues the attempts."""
+        with self._reporting(_FAILED):
+            return await self._create()
+
+    async def _create(self) -> RestorePoint:
         node = self._node
         async with self._turn:
-            await self._store_check.check_nodes(node.require_url())
-            time_ms, previous_ms = node.clock.wall_ms(), node.metadata.image.last_restore_point.time_ms
-            try:
-                image = await ConsistentCut(node, self._peers).upload()
-            except NotLeaderError as error:
-                raise BackupError("the active controller has just changed") from error
-            url, point = store_url(image), await self._catalog.save(image, time_ms)
+            url = node.require_url()
+            await self._store_check.check_nodes(url)
+            # The metadata may have lost the last ones.
+            stored = await self._catalog.restore_points(url, node.cluster_id)
+            before = node.metadata.image
+            previous, time_ms = before.last_restore_point, node.clock.wall_ms()
+            sequence = max([previous.sequence, *(point.sequence for point in stored)]) + 1
+            image, incomplete = await self._cut()
+            if store_url(image) != url:
+                raise BackupError("the object store has just changed")
+            point = await self._catalog.save(image, incomplete, sequence, time_ms)
             if image.restore != node.metadata.image.restore:
                 raise BackupError("the cluster has just been restored")
-            last = LastRestorePoint(url=url, time_ms=time_ms, sources=tuple(sorted(set(self._sources(image)))))
+            last = LastRestorePoint(
+                url=url,
+                time_ms=time_ms,
+                sources=tuple(sorted(set(self._sources(image)))),
+                sequence=sequence,
+                incomplete=partition_names(incomplete),
+                complete_ms=previous.complete_ms if incomplete and previous.url == url else time_ms,
+                is_damaged=_has_losses(before),
+                loss_reports=previous.loss_reports,
+            )
             await node.controller.submit(CommitRestorePoint(restore_point=last))
-            self._failures.pop(_FAILED, None)
-            log.info("restore point written", key=point.key, took_ms=node.clock.wall_ms() - time_ms)
-            await self._expire(url, point, previous_ms)
+            took_ms = node.clock.wall_ms() - time_ms
+            log.info("restore point written", key=point.key, took_ms=took_ms, incomplete=last.incomplete or None)
+            await self._expire(url, point, previous.time_ms)
             return point
 
+    async def _cut(self) -> tuple[MetadataImage, set[tuple[str, int]]]:
+        now_ms = self._node.clock.now_ms()
+        since_ms = now_ms if self._failing_since_ms is None else self._failing_since_ms
+        self._failing_since_ms = since_ms
+        cut = ConsistentCut(self._node, self._peers, may_be_partial=now_ms - since_ms >= PARTIAL_AFTER_MS)
+        try:
+            image = await cut.upload()
+        except NotLeaderError as error:
+            self._failing_since_ms = None
+            raise BackupError("the active controller has just changed") from error
+        if not cut.incomplete:
+            self._failing_since_ms = None
+        return image, cut.incomplete
+
     async def _expire(self, url: str, newest: RestorePoint, previous_ms: int) -> None:
-        with self._reporting("old restore points not deleted"):
-            kept = await self._catalog.delete_expired(url, newest)
+        with suppress(OttlaError), self._reporting("old restore points not deleted"):
+            kept = await self._catalog.delete_expired(url)
             is_due = newest.time_ms // COLLECTION_INTERVAL_MS != previous_ms // COLLECTION_INTERVAL_MS
-            if is_due and newest in kept and self._collections.empty():
+            if (is_due or _NOT_COLLECTED in self._failures) and kept[-1:] == [newest] and self._collections.empty():
                 self._collections.put_nowait(GarbageCollection(self._node, self._catalog, url, kept))
 
     async def _collect_garbage(self) -> None:
         while collection := await self._collections.get():
-            with self._reporting("unused objects not deleted"):
+            with suppress(OttlaError), self._reporting(_NOT_COLLECTED):
                 if deleted := await collection.delete_unused():
                     log.info("unused objects deleted", objects=deleted)
 
     @contextmanager
     def _reporting(self, event: str) -> Iterator[None]:
-        """Log the block's error, and keep it for `problems` until such a block succeeds."""
+        """Log the block's error before it is raised, and keep it for `problems` until such a block succeeds."""
         try:
-            yield
+            with self._errors.as_job_failure():
+                yield
         except OttlaError as error:
             self._failures[event] = str(error)
             self._lines.write(logging.WARNING, event, reason=str(error))
+            raise
         else:
             self._failures.pop(event, None)
+
+
+def partition_names(partitions: Collection[tuple[str, int]]) -> str:
+    """Name the first of some partitions, given by topic and number."""
+    names = ", ".join(f"{topic}-{number}" for topic, number in sorted(partitions)[:NAMED_MAX])
+    return names + (f" and {len(partitions) - NAMED_MAX} more" if len(partitions) > NAMED_MAX else "")
+
+
+def _has_losses(image: MetadataImage) -> bool:
+    return any(remote.losses for logs in image.remote_logs.values() for remote in logs.values())

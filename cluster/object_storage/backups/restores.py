@@ -1,8 +1,11 @@
 """Chooses a restore point, and lets the controller restore its metadata. It only reads from the source."""
 
+from collections.abc import Iterator
 from datetime import UTC, datetime
+from uuid import UUID
 
 from ottla.cluster.object_storage.backups.catalog import Catalog, SavedMetadata
+from ottla.cluster.object_storage.backups.restore_points import partition_names
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import Restore, StorageReply
@@ -10,6 +13,7 @@ from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.kraft.metadata.errors import InvalidRequestError, ResourceNotFoundError
 from ottla.kraft.metadata.replies import Refused, Restored
 from ottla.kraft.metadata.requests import RestoreMetadata
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.object_store.store import DamagedObjectError
 
 
@@ -22,7 +26,9 @@ async def restore(
     url = catalog.checked_url(request.url)
     async with catalog.in_use:
         points = _candidates(node, await catalog.restore_points(url), request, url)
-        point, saved = await _newest(catalog, url, points, request.topic)
+        if request.topic:
+            points = await _points_of_topic(catalog, url, points, request)
+        point, saved = await _choose(catalog, url, points, request, node.metadata.image.restore.key)
         await store_check.check_readable(url, point.key)
         change = RestoreMetadata(
             key=point.key,
@@ -32,6 +38,7 @@ async def restore(
             topic=request.topic,
             new_name=request.new_name or request.topic,
             validate_only=request.validate_only,
+            incomplete=saved.incomplete,
         )
         first = reply = await _submit(node, change)
         while reply.more:
@@ -39,7 +46,24 @@ async def restore(
     if (topic := saved.image.topic(request.topic)) is not None:
         size_bytes = sum(log.size_bytes for log in saved.image.remote_logs.get(topic.topic_id, {}).values())
         point = point._replace(topics=1, partitions=len(topic.partitions), size_bytes=size_bytes)
-    return StorageReply(restore_point=point, notes=first.notes)
+        point = point._replace(incomplete_partitions=len(_incomplete(saved, request.topic)))
+    return StorageReply(restore_point=point, notes=[*first.notes, *_warnings(node, point, saved, request.topic)])
+
+
+def _warnings(node: StorageDependencies, point: RestorePoint, saved: SavedMetadata, topic: str) -> Iterator[str]:
+    if point.cluster_id == node.cluster_id and node.metadata.image.last_restore_point.is_damaged:
+        yield "WARNING: the store has lost objects, which this restore point may need: `ottla backup verify` checks it."
+    if incomplete := _incomplete(saved, topic):
+        yield (
+            f"WARNING: this restore point is partial; missing or older in it: {partition_names(incomplete)}. "
+            "It may hold parts of transactions, and groups may miss records."
+            + ("" if topic else " Group offsets are lowered to the restored ends.")
+        )
+    if saved.has_authorizer and not node.config.authorizer_class_name:
+        yield (
+            "WARNING: the source checked ACLs, but this cluster has no authorizer.class.name: every client can read "
+            "the restored records (docs/authorization.md)."
+        )
 
 
 async def _submit(node: StorageDependencies, change: RestoreMetadata) -> Restored:
@@ -72,27 +96,83 @@ def _candidates(
     if not points:
         whose = f"cluster {cluster_id}" if cluster_id else "any cluster" if request.topic else "another cluster"
         raise ResourceNotFoundError(f"{url} has no restore point with topics of {whose}: check the URL")
-    if request.at_ms is not None and request.at_ms < points[0].time_ms:
+    oldest = min(points, key=lambda point: point.time_ms)
+    if request.at_ms is not None and request.at_ms < oldest.time_ms:
         raise ResourceNotFoundError(
-            f"the oldest restore point of cluster {points[0].cluster_id} is from {_time(points[0])}: give a later "
+            f"the oldest restore point of cluster {oldest.cluster_id} is from {_time(oldest)}: give a later "
             "time, or another cluster with --cluster-id"
         )
     return [point for point in points if request.at_ms is None or point.time_ms <= request.at_ms]
 
 
-async def _newest(
-    catalog: Catalog, url: str, points: list[RestorePoint], topic: str
+async def _points_of_topic(
+    catalog: Catalog, url: str, points: list[RestorePoint], request: Restore
+) -> list[RestorePoint]:
+    """Return the restore points up to the newest one that has the topic."""
+    named, errors = await catalog.topics_named(url, points, request.topic)
+    topics = {point: topic for point, topic in named.items() if request.topic_id in (None, topic.topic_id)}
+    chosen = list(topics)[-1] if topics else None
+    for point, error in errors.items():
+        if chosen is None or point.sequence > chosen.sequence:
+            raise InvalidRequestError(f"{error}, and may have this topic: give a time before {_time(point)} with --at")
+        if request.at_ms is None and request.topic_id is None:
+            raise InvalidRequestError(
+                f"{error}, and may have an earlier topic with this name: "
+                "for the last one, add --at with its time from `ottla backup list`"
+            )
+    if chosen is None:
+        raise ResourceNotFoundError(
+            f"no restore point from {_time(points[0])} to {_time(points[-1])} has the topic {request.topic!r}"
+            + (
+                f" with the id {request.topic_id}: check both"
+                if request.topic_id
+                else ": check its name, or give a previous store with --from"
+            )
+        )
+    if len(topics) > 1 and (request.at_ms is None or points[-1] not in topics):
+        choices = ", ".join(
+            f"{topic.topic_id} ({topic.size_bytes} bytes at {_time(point)})"
+            for point, topic in list(topics.items())[-10:]
+        )
+        raise InvalidRequestError(
+            f"earlier topics had the name {request.topic}, too: choose one with --topic-id: {choices}"
+        )
+    return points[: points.index(chosen) + 1]
+
+
+async def _choose(
+    catalog: Catalog, url: str, points: list[RestorePoint], request: Restore, begun_key: str
 ) -> tuple[RestorePoint, SavedMetadata]:
-    for point in reversed(points):
-        try:
-            saved = await catalog.load(url, point)
-        except DamagedObjectError as error:
-            raise InvalidRequestError(f"{error}, or give a time before {_time(point)} with --at") from error
-        if not topic or saved.image.topic(topic):
-            return point, saved
-    raise ResourceNotFoundError(
-        f"no restore point from {_time(points[0])} to {_time(points[-1])} has the topic {topic!r}: check its name"
-    )
+    """Return the newest restore point. If it is partial, the request must choose between it and a complete one."""
+    newest, saved = points[-1], await _load(catalog, url, points[-1])
+    incomplete = _incomplete(saved, request.topic)
+    if not incomplete or request.partial or (newest.key == begun_key and not request.topic):
+        return newest, saved
+    problem = f"the restore point of {_time(newest)} is partial; missing or older in it: {partition_names(incomplete)}"
+    for point in [point for point in points if not point.incomplete_partitions][-1:]:
+        complete = await _load(catalog, url, point)
+        if request.topic and _topic_id(complete, request.topic) != _topic_id(saved, request.topic):
+            break
+        if request.partial is None:
+            raise InvalidRequestError(f"{problem}. Add --partial for it, or --complete for the one of {_time(point)}")
+        return point, complete
+    raise InvalidRequestError(f"{problem}. There is no complete one before it: add --partial")
+
+
+async def _load(catalog: Catalog, url: str, point: RestorePoint) -> SavedMetadata:
+    try:
+        return await catalog.load(url, point)
+    except DamagedObjectError as error:
+        raise InvalidRequestError(f"{error}: give a time before {_time(point)} with --at") from error
+
+
+def _topic_id(saved: SavedMetadata, name: str) -> UUID | None:
+    return topic.topic_id if (topic := saved.image.topic(name)) else None
+
+
+def _incomplete(saved: SavedMetadata, topic: str) -> list[tuple[str, int]]:
+    """Without a coordinator's partition, any topic may lack the marker of a committed transaction."""
+    return [(name, number) for name, number in saved.incomplete if not topic or name in (topic, TRANSACTIONS_TOPIC)]
 
 
 def _time(point: RestorePoint) -> str:

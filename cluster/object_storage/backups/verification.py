@@ -5,13 +5,14 @@ from itertools import islice
 from typing import NamedTuple
 
 from ottla.cluster.object_storage.backups.catalog import Catalog
-from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
+from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.reading_back import read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.keys import RestorePoint
-from ottla.cluster.object_storage.messages import ReportLostObject, StoragePeers
-from ottla.cluster.peers.rpc import ATTEMPT_S
+from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.image import MetadataImage
 
 PART_S = 1.0
 PROBLEMS_MAX = 100
@@ -26,13 +27,15 @@ class VerifiedPart(NamedTuple):
 
 
 class Verifier:
-    """Checks every manifest and chunk against its checksum, without any cache."""
+    """Checks all manifests and chunks that a restore would read against their checksums, without any cache."""
 
-    def __init__(self, node: StorageDependencies, catalog: Catalog, peers: StoragePeers) -> None:
+    def __init__(self, node: StorageDependencies, catalog: Catalog, commits: RemoteLogCommits) -> None:
         self._catalog = catalog
         self._node = node
-        self._peers = peers
+        self._commits = commits
         self._turn = asyncio.Lock()
+        self._loaded: dict[tuple[str, RestorePoint], MetadataImage] = {}
+        """The restore point of a verification that has not ended."""
 
     async def verify(self, url: str, key: str, position: tuple[int, int] = (0, 0)) -> VerifiedPart:
         """Check the next part. position: a number of partitions, and an offset. Raises OttlaError."""
@@ -41,25 +44,34 @@ class Verifier:
             raise InvalidRequestError(
                 f"{key!r} at {position} is no part of a restore point: take a key from their list"
             )
+        url = self._catalog.checked_url(url)
         async with self._turn:
-            image = (await self._catalog.load(self._catalog.checked_url(url), point)).image
-            loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores)
-            size_bytes, problems = 0, dict[str, str]()
-            deadline_s, (first, offset) = loop.time() + PART_S, position
-            for index, (topic, number, _) in islice(enumerate(image.partitions()), first, None):
-                log = image.remote_log(topic.topic_id, number)
-                async for chain, entry in chains.chunks_between(log, max(offset, log.start_offset), log.end_offset):
-                    try:
-                        await chains.manifest(chain, entry.name)
-                        size_bytes += len((await chains.read_chunk(chain, entry)).batches)
-                    except LOST as error:
-                        problems[entry.name] = f"{topic.name}-{number}: {error}"
-                        await self._report(TopicIdPartition(topic.topic_id, number), entry.end_offset - 1)
-                    if loop.time() > deadline_s or len(problems) >= PROBLEMS_MAX:
-                        return VerifiedPart(size_bytes, list(problems.values()), (index, entry.end_offset))
-                offset = 0
-        return VerifiedPart(size_bytes, list(problems.values()), None)
+            image = self._loaded.get((url, point)) if any(position) else None
+            self._loaded = {}
+            image = image or (await self._catalog.load(url, point)).image
+            part = await self._verify_part(url, point, image, position)
+            if part.position is not None:
+                self._loaded = {(url, point): image}
+            return part
 
-    async def _report(self, identity: TopicIdPartition, offset: int) -> None:
-        if (registration := self._node.metadata.image.partition(*identity)) is not None:
-            await self._peers.call_or_none(registration.leader, ReportLostObject(identity, offset), ATTEMPT_S)
+    async def _verify_part(
+        self, url: str, point: RestorePoint, image: MetadataImage, position: tuple[int, int]
+    ) -> VerifiedPart:
+        loop, chains = asyncio.get_running_loop(), ChainStore(self._catalog.stores)
+        size_bytes, problems = 0, list[str]()
+        deadline_s, (first, offset) = loop.time() + PART_S, position
+        for index, (topic, number, _) in islice(enumerate(image.partitions()), first, None):
+            log = image.remote_log(topic.topic_id, number)
+            offsets = range(max(offset, log.start_offset), log.end_offset)
+            part = await read_back(chains, log, offsets, limit_s=deadline_s - loop.time(), with_manifests=False)
+            size_bytes += part.size_bytes
+            problems += (
+                f"{topic.name}-{number}, offsets {loss.start_offset} to {loss.end_offset - 1}: {loss.reason}"
+                for loss in part.losses
+            )
+            if (url, point.cluster_id) == (self._node.url, self._node.cluster_id):
+                await self._commits.report_losses(TopicIdPartition(topic.topic_id, number), part.losses)
+            if part.end_offset < offsets.stop or loop.time() > deadline_s or len(problems) >= PROBLEMS_MAX:
+                return VerifiedPart(size_bytes, problems, (index, part.end_offset))
+            offset = 0
+        return VerifiedPart(size_bytes, problems, None)

@@ -1,13 +1,16 @@
 """Reads and extends chains of objects. All methods raise ObjectStoreError."""
 
+import asyncio
 from collections import OrderedDict
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from io import BytesIO
+from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.object_format import (
     Chunk,
+    check_manifest,
     damaged,
     decode_chunk,
     decode_manifest,
@@ -16,49 +19,99 @@ from ottla.cluster.object_storage.chains.object_format import (
 )
 from ottla.cluster.object_storage.keys import ObjectName
 from ottla.cluster.object_storage.stores import Stores
-from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
-from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStoreError
+from ottla.errors import OttlaError
+from ottla.kraft.metadata.remote_log import Loss, ManifestEntry, ObjectChain, RemoteLog, entry_without_object, overlap
+from ottla.object_store.store import DamagedObjectError, MissingObjectError, ObjectStore, ObjectStoreError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.work_steps import yield_to_loop
+
+T = TypeVar("T")
 
 LOST = (MissingObjectError, DamagedObjectError)
 MANIFESTS_CACHED = 256
 """They take about 5 MB."""
 READ_BYTES_MAX = 2 * MAX_BATCH_BYTES
+WINDOW_CHUNKS, WINDOW_BYTES = 128, 4 << 20
+"""The chunks of a window are downloaded at the same time."""
+REASON_MAX = 300
+
+
+class ChunkPlace(NamedTuple):
+    """A chunk of a chain. offsets: those of the chunk that are wanted."""
+
+    chain: ObjectChain
+    entry: ManifestEntry
+    offsets: range
+
+    def loss(self, error: OttlaError) -> Loss:
+        """Describe the loss of the whole chunk."""
+        offsets = overlap(range(self.entry.base_offset, self.entry.end_offset), self.chain.offsets)
+        return Loss(offsets.start, offsets.stop, str(error)[-REASON_MAX:])
 
 
 class ChainStore:
-    """Finds chunks through the manifests, of which it caches the recent ones."""
+    """Finds chunks through the manifests, of which it caches the recent ones. A new instance sees the store as it is.
 
-    def __init__(self, stores: Stores) -> None:
+    only_at_url: a chain is not looked for in the cluster's present store if it names another one.
+    """
+
+    def __init__(self, stores: Stores, *, only_at_url: bool = False) -> None:
         self.stores = stores
+        self._only_at_url = only_at_url
         self._manifests = OrderedDict[str, list[ManifestEntry]]()
 
     async def walk(
-        self, chain: ObjectChain, is_wanted: Callable[[ManifestEntry], bool]
-    ) -> AsyncIterator[ManifestEntry]:
+        self, chain: ObjectChain, is_wanted: Callable[[ManifestEntry], bool], *, reads_ahead: bool = False
+    ) -> AsyncIterator[ChunkPlace]:
         """Yield chunks in order. is_wanted: False skips a chunk, or everything that a higher entry covers."""
-        stack = [chain.root]
+        stack, offsets = [chain.root], chain.offsets
+
+        def is_needed(entry: ManifestEntry) -> bool:
+            return bool(overlap(range(entry.base_offset, entry.end_offset), offsets)) and is_wanted(entry)
+
         while stack:
-            entry = stack.pop()
-            if entry.end_offset <= chain.first.base_offset or not is_wanted(entry):
+            if not is_needed(entry := stack.pop()):
                 continue
             if entry.level:
-                stack += reversed(await self._children(chain, entry))
+                children = await self._children(chain, entry)
+                stack += reversed(children)
+                if reads_ahead and entry.level == 2:
+                    # An error is raised when its manifest is needed.
+                    names = [child.name for child in children if child.level and is_needed(child)]
+                    await asyncio.gather(*(_result_or_error(self.manifest(chain, name)) for name in names))
             else:
-                yield entry
+                yield ChunkPlace(chain, entry, overlap(range(entry.base_offset, entry.end_offset), offsets))
+                offsets = range(entry.end_offset, offsets.stop)
 
-    async def chunks_between(
-        self, log: RemoteLog, start: int, end: int
-    ) -> AsyncIterator[tuple[ObjectChain, ManifestEntry]]:
-        """Yield the chunks that overlap the offsets [start, end)."""
+    async def _places(self, log: RemoteLog, offsets: range) -> AsyncIterator[ChunkPlace]:
+        """Yield adjacent places for all of these offsets that the log has, also where no object is left."""
         for chain in log.chains:
-            async for entry in self.walk(chain, lambda entry: start < entry.end_offset and entry.base_offset < end):
-                yield chain, entry
+            wanted = overlap(offsets, chain.offsets)
+            part, start = replace(chain, start_offset=wanted.start, end_offset=wanted.stop), wanted.start
+            async for _, entry, covered in self.walk(part, lambda _: True, reads_ahead=True):
+                if missing := range(start, covered.start):
+                    yield ChunkPlace(chain, entry_without_object(missing), missing)
+                yield ChunkPlace(chain, entry, covered)
+                start = covered.stop
+            if missing := range(start, wanted.stop):
+                yield ChunkPlace(chain, entry_without_object(missing), missing)
 
-    def chunk_ends(self, entry: ManifestEntry) -> list[int]:
+    async def windows(self, log: RemoteLog, offsets: range, max_bytes: int = 0) -> AsyncIterator[list[ChunkPlace]]:
+        """Yield the places of these offsets, as many at a time as `read_chunks` may get."""
+        window, size_bytes = list[ChunkPlace](), 0
+        async for place in self._places(log, offsets):
+            window.append(place)
+            size_bytes += place.entry.stored_bytes
+            if len(window) >= WINDOW_CHUNKS or size_bytes >= (max_bytes or WINDOW_BYTES):
+                yield window
+                window, size_bytes = [], 0
+        if window:
+            yield window
+
+    def chunk_ends(self, place: ChunkPlace) -> list[int]:
         """Return where a chunk and the later ones of its object end, as far as the cache knows."""
-        later = (sibling.end_offset for sibling in self._manifests.get(entry.name, ()))
+        chain, entry, _ = place
+        later = (sibling.end_offset for sibling in self._manifests.get(f"{chain.folder}/{entry.name}", ()))
         return [entry.end_offset, *(end for end in later if end > entry.end_offset)]
 
     async def _children(self, chain: ObjectChain, parent: ManifestEntry) -> list[ManifestEntry]:
@@ -67,7 +120,7 @@ class ChainStore:
         except LOST:
             # The previous object's manifest leads to all other records. The rest becomes a chunk without bytes.
             base_offset = _parse(chain, parent.name).base_offset
-            earlier = [name async for name in self.names(chain) if parent.base_offset < name.end_offset <= base_offset]
+            earlier = [name for name in await self._names(chain) if parent.base_offset < name.end_offset <= base_offset]
             if not earlier:
                 return [replace(parent, level=0)]
             previous = max(earlier, key=lambda name: (name.end_offset, name.leader_epoch))
@@ -77,66 +130,87 @@ class ChainStore:
             ]
         return [entry for entry in entries if entry.end_offset > parent.base_offset]
 
-    async def names(self, chain: ObjectChain) -> AsyncIterator[ObjectName]:
-        """Yield the objects in a chain's folder, including those that were never committed."""
-        async for stored in self.stores.listing(chain.url, chain.folder):
-            if (name := ObjectName.parse(stored.key)) is not None and name.base_offset < name.end_offset:
-                yield name
+    async def _names(self, chain: ObjectChain) -> list[ObjectName]:
+        """Return the objects in a chain's folder, including those that were never committed."""
+        keys = [stored.key for url in self._urls(chain) async for stored in self.stores.listing(url, chain.folder)]
+        return [name for key in keys if (name := ObjectName.parse(key)) and name.base_offset < name.end_offset]
+
+    def _urls(self, chain: ObjectChain) -> list[str]:
+        return [chain.url] if self._only_at_url else self.stores.urls_of(chain)
+
+    async def _read(self, chain: ObjectChain, read: Callable[[ObjectStore], Awaitable[T]]) -> T:
+        """Try each store. An object is lost only if all of them say so."""
+        errors: dict[str, ObjectStoreError] = {}
+        for url in self._urls(chain):
+            try:
+                async with self.stores.reads:
+                    with self.stores.using(url) as store:
+                        return await read(store)
+            except ObjectStoreError as error:
+                errors[url] = error
+        raise next((error for error in errors.values() if not isinstance(error, LOST)), errors[chain.url])
 
     async def manifest(self, chain: ObjectChain, name: str) -> list[ManifestEntry]:
         """Return the manifest of an object."""
-        entries = self._manifests.get(name)
-        if entries is None:
-            parsed = _parse(chain, name)
-            with self.stores.using(chain.url) as store:
-                data = await store.get(f"{chain.folder}/{name}", 0, min(parsed.manifest_bytes, READ_BYTES_MAX))
-                entries = decode_manifest(data, parsed, _where(chain, name))
-        self._remember(name, entries)
+
+        parsed, key = _parse(chain, name), f"{chain.folder}/{name}"
+
+        async def read(store: ObjectStore) -> list[ManifestEntry]:
+            data = await store.get(key, 0, min(parsed.manifest_bytes, READ_BYTES_MAX))
+            return decode_manifest(data, parsed, f"{store.url}/{key}")
+
+        entries = self._manifests[key] if key in self._manifests else await self._read(chain, read)
+        self._remember(key, entries)
         return entries
 
-    def _remember(self, name: str, entries: list[ManifestEntry]) -> None:
-        self._manifests[name] = entries
-        self._manifests.move_to_end(name)
+    def _remember(self, key: str, entries: list[ManifestEntry]) -> None:
+        self._manifests[key] = entries
+        self._manifests.move_to_end(key)
         if len(self._manifests) > MANIFESTS_CACHED:
             self._manifests.popitem(last=False)
 
-    async def read_chunk(self, chain: ObjectChain, entry: ManifestEntry) -> Chunk:
-        """Download a chunk, and check it."""
-        position = await self._position(chain, entry)
-        with self.stores.using(chain.url) as store:
-            data = await store.get(f"{chain.folder}/{entry.name}", position, min(entry.stored_bytes, READ_BYTES_MAX))
-            return decode_chunk(data, entry, _where(chain, entry.name))
+    async def read_chunks(
+        self, window: Sequence[ChunkPlace], *, with_manifests: bool = False
+    ) -> list[Chunk | OttlaError]:
+        """Do `read_chunk` for all places at the same time, and return the errors instead of raising them."""
+        return await asyncio.gather(*(_result_or_error(self.read_chunk(place, with_manifests)) for place in window))
 
-    async def require_stored(self, chain: ObjectChain, entry: ManifestEntry) -> None:
-        """Check that the store has the last byte of a chunk."""
-        end = await self._position(chain, entry) + entry.stored_bytes
-        with self.stores.using(chain.url) as store:
-            if not await store.get(f"{chain.folder}/{entry.name}", end - 1, 1):
-                raise damaged(_where(chain, entry.name), "its end")
-
-    async def _position(self, chain: ObjectChain, entry: ManifestEntry) -> int:
+    async def read_chunk(self, place: ChunkPlace, with_manifest: bool = False) -> Chunk:
+        """Download a chunk, and check it. with_manifest: also check the manifest that is directly before it."""
+        chain, entry, offsets = place
+        if not chain.url:
+            return Chunk.without_records(offsets)
+        if not entry.name:
+            raise MissingObjectError(f"{chain.url}/{chain.folder} has no object with offset {offsets.start}")
         if not entry.stored_bytes:
             await self.manifest(chain, entry.name)
-            raise ObjectStoreError(f"{_where(chain, entry.name)} could not be read a moment ago: try again")
-        return _parse(chain, entry.name).manifest_bytes + entry.position
+            raise ObjectStoreError(f"{chain.url}/{chain.folder}/{entry.name} could not be read a moment ago: try again")
+
+        async def read(store: ObjectStore) -> Chunk:
+            name, key = _parse(chain, entry.name), f"{chain.folder}/{entry.name}"
+            before = name.manifest_bytes if with_manifest and not entry.position else 0
+            start = name.manifest_bytes + entry.position - before
+            data = await store.get(key, start, min(before + entry.stored_bytes, READ_BYTES_MAX))
+            if before:
+                check_manifest(data[:before], name, f"{store.url}/{key}")
+            return decode_chunk(data[before:], entry, f"{store.url}/{key}")
+
+        return (await self._read(chain, read)).part(offsets)
 
     async def begin_chain(
         self, url: str, folder: str, chunks: Sequence[Chunk], leader_epoch: int, now_ms: int
     ) -> ObjectChain:
         """Upload the first object of a chain."""
         entries = await self._upload(url, folder, [], chunks, leader_epoch)
-        return ObjectChain(url, folder, entries[0], summary(entries[-1].name, entries), 1, now_ms)
+        root = summary(entries[-1].name, entries)
+        return ObjectChain(url, folder, root.base_offset, root.end_offset, entries[0], root, now_ms)
 
     async def extend_chain(self, chain: ObjectChain, chunks: Sequence[Chunk], leader_epoch: int) -> ObjectChain:
-        """Upload the next object of a chain."""
-        try:
-            previous = await self.manifest(chain, chain.root.name)
-        except LOST:
-            # One lost object must not end the backup of all later records.
-            previous = [chain.root]
+        """Upload the next object of a chain. Raises one of LOST if its last object is."""
+        previous = await self.manifest(chain, chain.root.name)
         previous = [entry for entry in previous if entry.end_offset > chain.first.base_offset]
         entries = await self._upload(chain.url, chain.folder, previous, chunks, leader_epoch)
-        return replace(chain, root=summary(entries[-1].name, entries), objects=chain.objects + 1)
+        return replace(chain, end_offset=entries[-1].end_offset, root=summary(entries[-1].name, entries))
 
     async def _upload(
         self, url: str, folder: str, previous: list[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
@@ -152,15 +226,18 @@ class ChainStore:
                 # Without its mount, the folder would accept the object and hide it later.
                 await self.stores.require_not_emptied(store)
             await store.put(f"{folder}/{entries[-1].name}", data.getvalue())
-        self._remember(entries[-1].name, entries)
+        self._remember(f"{folder}/{entries[-1].name}", entries)
         return entries
 
 
-def _where(chain: ObjectChain, name: str) -> str:
-    return f"{chain.url}/{chain.folder}/{name}"
+async def _result_or_error(request: Awaitable[T]) -> T | OttlaError:
+    try:
+        return await request
+    except OttlaError as error:
+        return error
 
 
 def _parse(chain: ObjectChain, name: str) -> ObjectName:
     if (parsed := ObjectName.parse(name)) is None:
-        raise damaged(_where(chain, name), "its name")
+        raise damaged(f"{chain.url}/{chain.folder}/{name}", "its name")
     return parsed

@@ -18,7 +18,7 @@ from ottla import formats
 from ottla.cluster.object_storage.keys import ObjectName
 from ottla.kraft.metadata.remote_log import ManifestEntry
 from ottla.object_store.store import DamagedObjectError
-from ottla.records.batch import iter_headers
+from ottla.records.batch import batch_without_records, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
 
@@ -47,6 +47,38 @@ class Chunk(NamedTuple):
         ends = (header.next_offset for header in reversed(headers) if not header.is_control and header not in skipped)
         crc = crc32c(msgspec.msgpack.encode(aborted), crc32c(batches))
         return cls(offsets.start, offsets.stop, max_timestamp, append_ms, next(ends, 0), batches, aborted, crc)
+
+    @classmethod
+    def without_records(cls, offsets: range, append_ms: int = 0) -> "Chunk":
+        """Return a chunk that only lets its readers continue after these offsets."""
+        return cls.of(offsets, append_ms, memoryview(batch_without_records(offsets[-1], -1)), [])
+
+    def part(self, offsets: range) -> "Chunk":
+        """Return the batches that overlap some of its offsets."""
+        if offsets == range(self.base_offset, self.end_offset):
+            return self
+        data, end_offset = bytearray(), offsets.start
+        for position, header in iter_headers(self.batches):
+            if header.next_offset > offsets.start and header.base_offset < offsets.stop:
+                data += self.batches[position : position + header.size]
+                end_offset = header.next_offset
+        if end_offset < offsets.stop:
+            data += batch_without_records(offsets[-1], -1)
+        aborted = [transaction for transaction in self.aborted if transaction.first_offset < offsets.stop]
+        return self.of(offsets, self.append_ms, memoryview(data), aborted)
+
+    @classmethod
+    def joined(cls, chunks: Sequence["Chunk"]) -> "Chunk":
+        """Return adjacent chunks as one."""
+        if len(chunks) == 1:
+            return chunks[0]
+        aborted = {transaction[:2]: transaction for chunk in chunks for transaction in chunk.aborted}
+        return cls.of(
+            range(chunks[0].base_offset, chunks[-1].end_offset),
+            max(chunk.append_ms for chunk in chunks),
+            memoryview(b"".join(chunk.batches for chunk in chunks)),
+            sorted(aborted.values(), key=lambda transaction: transaction.first_offset),
+        )
 
 
 def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL) -> ManifestEntry:
@@ -85,10 +117,15 @@ def encode_object(
     return _named(entries, name), [manifest, *parts]
 
 
-def decode_manifest(data: memoryview, name: ObjectName, where: str) -> list[ManifestEntry]:
-    """Decode the start of an object. Raises DamagedObjectError, UnknownFormatError."""
+def check_manifest(data: memoryview, name: ObjectName, where: str) -> None:
+    """Raise DamagedObjectError unless this is the start of the object with that name."""
     if not data or digest(data) != name.digest:
         raise damaged(where, "its manifest")
+
+
+def decode_manifest(data: memoryview, name: ObjectName, where: str) -> list[ManifestEntry]:
+    """Decode the start of an object. Raises DamagedObjectError, UnknownFormatError."""
+    check_manifest(data, name, where)
     formats.MANIFEST.check(data[0], where)
     try:
         return _named(msgspec.msgpack.decode(data[1:], type=list[ManifestEntry]), name)
@@ -124,7 +161,7 @@ def digest(data: Buffer) -> str:
 
 def damaged(where: str, part: str) -> DamagedObjectError:
     """Return the error for a part of an object."""
-    return DamagedObjectError(f"{where} is truncated or damaged in {part}: replace it with an intact copy")
+    return DamagedObjectError(f"{where} is truncated or damaged in {part}")
 
 
 def _named(entries: list[ManifestEntry], name: ObjectName) -> list[ManifestEntry]:

@@ -1,16 +1,22 @@
 """Sends the changes of this node's partitions to the controller, many in one request."""
 
 import asyncio
+from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
-from ottla.cluster.replication.partition import Partition
+from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
+from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.kraft.metadata.requests import AlterRemoteLogs, RemoteLogChange
+from ottla.kraft.metadata.remote_changes import LOSSES_MAX
+from ottla.kraft.metadata.remote_log import Loss, RemoteLog
+from ottla.kraft.metadata.requests import AlterRemoteLogs, LossReport, RemoteLogChange
 from ottla.kraft.waiting import fail
+from ottla.node_log import get_logger
+
+log = get_logger("object_storage")
 
 CHANGES_PER_REQUEST = 200
 WAITING_MAX = 20_000
@@ -20,28 +26,38 @@ PAUSE_S = 0.05
 
 
 class RemoteLogCommits:
-    """On return, a change is in `Partition.remote`. After an error it may still take effect."""
+    """On return, a change is in this node's metadata. After an error it may still take effect."""
 
-    def __init__(self, controller: ControllerClient) -> None:
+    def __init__(self, controller: ControllerClient, errors: UnexpectedErrors) -> None:
+        self._errors = errors
         self._controller = controller
-        self._waiting: list[tuple[RemoteLogChange, asyncio.Future[None]]] = []
+        self._waiting: list[tuple[RemoteLogChange | LossReport, asyncio.Future[None]]] = []
         self._has_changes = asyncio.Event()
 
-    async def commit_log(self, partition: Partition, leader_epoch: int, changed: RemoteLog) -> None:
-        """Replace the remote log from which `changed` was made. Raises OttlaError."""
-        successor = replace(changed, version=changed.version + 1)
-        start_offset = max(changed.start_offset, partition.start_offset)
-        await self._commit(RemoteLogChange(*partition.identity, leader_epoch, start_offset, successor))
-        if partition.remote.version < successor.version:
-            raise _deposed(partition)
+    async def commit_log(self, partition: Partition, leader_epoch: int, old: RemoteLog, new: RemoteLog) -> None:
+        """Replace a remote log with one that was made from it. Raises OttlaError."""
+        assert new.version == old.version, (old, new)
+        new = replace(new, version=old.version + 1)
+        await self._commit(RemoteLogChange(*partition.identity, leader_epoch, new.start_offset, new, old.losses))
+        remote = partition.remote
+        chains = tuple(chain for chain in new.chains if chain.end_offset > remote.start_offset)
+        if (remote.version, remote.chains, remote.state) != (new.version, chains, new.state):
+            raise _outdated(partition)
 
     async def commit_start(self, partition: Partition, offset: int) -> None:
         """Raise the start offset. Raises OttlaError."""
         await self._commit(RemoteLogChange(*partition.identity, partition.leader().leader_epoch, offset))
         if partition.start_offset < offset:
-            raise _deposed(partition)
+            raise _outdated(partition)
 
-    async def _commit(self, change: RemoteLogChange) -> None:
+    async def report_losses(self, identity: TopicIdPartition, losses: Sequence[Loss]) -> None:
+        """Make the leader check some offsets, and the status fail meanwhile. Raises OttlaError."""
+        if losses:
+            log.error("an object is missing or damaged", error=losses[0].reason)
+            rest = [replace(losses[LOSSES_MAX], end_offset=losses[-1].end_offset)] if len(losses) > LOSSES_MAX else []
+            await self._commit(LossReport(*identity, (*losses[:LOSSES_MAX], *rest)))
+
+    async def _commit(self, change: RemoteLogChange | LossReport) -> None:
         if len(self._waiting) >= WAITING_MAX:
             raise ControllerUnavailableError(f"{WAITING_MAX} changes wait for the controller: try again")
         done = asyncio.get_running_loop().create_future()
@@ -56,16 +72,17 @@ class RemoteLogCommits:
             if not self._waiting:
                 self._has_changes.clear()
             try:
-                await self._controller.call(AlterRemoteLogs(changes=tuple(change for change, _ in batch)), COMMIT_S)
+                with self._errors.as_job_failure():
+                    await self._controller.call(AlterRemoteLogs(changes=tuple(change for change, _ in batch)), COMMIT_S)
             except OttlaError as error:
                 for _, done in batch:
                     fail(done, error)
             for _, done in batch:
                 if not done.done():
                     done.set_result(None)
-            if any(change.successor for change, _ in batch):
+            if any(isinstance(change, LossReport) or change.successor for change, _ in batch):
                 await asyncio.sleep(PAUSE_S)
 
 
-def _deposed(partition: Partition) -> NotLeaderOrFollowerError:
-    return NotLeaderOrFollowerError(f"{partition.name} has a new leader epoch: try again")
+def _outdated(partition: Partition) -> NotLeaderOrFollowerError:
+    return NotLeaderOrFollowerError(f"{partition.name} has a new leader epoch, or other new metadata: try again")

@@ -4,7 +4,8 @@
 """
 
 import asyncio
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
 from ottla.cluster.event_loop.slices import in_slices
@@ -12,6 +13,7 @@ from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.messages import BackupError, CutStep
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.transactions.records import TransactionMetadata
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG, RemoteLog
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
@@ -45,19 +47,25 @@ class PartitionCut(NamedTuple):
 class Cut:
     """One attempt. A partition moves from `starts` to `pending` to `uploaded`."""
 
-    def __init__(self, cut_id: str = "", began_ms: int = 0) -> None:
+    def __init__(self, cut_id: str = "", began_ms: int = 0, *, may_be_partial: bool = False) -> None:
+        self.may_be_partial = may_be_partial
+        self.stuck: dict[str, TransactionMetadata] = {}
+        """The committed transactions whose markers the cut no longer waits for, by transactional id."""
         self.cut_id = cut_id
         self.began_ms = began_ms
         self.starts: dict[Partition, tuple[int, RemoteLog]] = {}
         self.pending: dict[Partition, PartitionCut] = {}
-        self.uploaded: list[tuple[TopicIdPartition, RemoteLog]] = []
+        self.uploaded: list[tuple[TopicIdPartition, RemoteLog | None]] = []
+        """None for a partition that has failed."""
         self.error: OttlaError | None = None
         self.finished = asyncio.Event()
 
     def report(self, partition: Partition, outcome: RemoteLog | OttlaError) -> None:
         """End the upload of a partition."""
         self.pending.pop(partition, None)
-        if isinstance(outcome, OttlaError):
+        if isinstance(outcome, OttlaError) and self.may_be_partial:
+            self.uploaded.append((partition.identity, None))
+        elif isinstance(outcome, OttlaError):
             self.error = outcome
         else:
             self.uploaded.append((partition.identity, outcome))
@@ -82,25 +90,37 @@ class LeaderCuts:
         has_grown = partition.log.size_bytes > pending.log_bytes + PIN_BYTES or not partition.has_room
         return not has_grown or self._node.clock.now_ms() < cut.began_ms + PIN_MS
 
-    async def take_step(self, step: CutStep) -> None:
-        """Hold and note high watermarks."""
+    async def take_step(self, step: CutStep) -> list[tuple[str, int]]:
+        """Hold and note high watermarks. Returns the topic and number of partitions that may lack a marker."""
         if step.is_first:
             self._release()
-            cut = self.current = Cut(step.cut_id, self._node.clock.now_ms())
+            cut = self.current = Cut(step.cut_id, self._node.clock.now_ms(), may_be_partial=step.may_be_partial)
             self._end_after(ABANDONED_S)
             async for partition in in_slices(list(self._node.replicas.led())):
                 cut.starts[partition] = partition.start_offset, partition.remote
         cut = self._require(step.cut_id)
         for identity, leader_epoch in step.hold:
-            partition, _ = self._leader(identity, leader_epoch)
-            if not self._held:
-                self._end_after(HOLD_S)
-            partition.hold_commits()
-            self._held.append(partition)
+            with self._skipping_errors(cut, identity):
+                partition, _ = self._leader(identity, leader_epoch)
+                if not self._held:
+                    self._end_after(HOLD_S)
+                partition.hold_commits()
+                self._held.append(partition)
         async for identity, leader_epoch in in_slices(step.note):
-            self._note(cut, identity, leader_epoch)
+            with self._skipping_errors(cut, identity):
+                self._note(cut, identity, leader_epoch)
         if step.awaits_markers:
-            await self._until_markers()
+            await self._until_markers(cut)
+        return [(topic, number) for metadata in cut.stuck.values() for topic, number in metadata.partitions]
+
+    @contextmanager
+    def _skipping_errors(self, cut: Cut, identity: TopicIdPartition) -> Iterator[None]:
+        try:
+            yield
+        except OttlaError:
+            if not cut.may_be_partial:
+                raise
+            cut.uploaded.append((identity, None))
 
     def _note(self, cut: Cut, identity: TopicIdPartition, leader_epoch: int) -> None:
         partition = self._node.replicas.partitions.get(identity)
@@ -126,24 +146,27 @@ class LeaderCuts:
             raise BackupError(f"partition {identity.partition} of topic {identity.topic_id} has no log here yet")
         return partition, partition.leader_in(leader_epoch)
 
-    async def _until_markers(self) -> None:
+    async def _until_markers(self, cut: Cut) -> None:
         """Wait for the markers of the transactions that are committed by now."""
         # A coordinator applies a decision one iteration after its commit.
         await asyncio.sleep(0)
         runtime, deadline_ms = self._node.transactions.runtime, self._node.clock.now_ms() + MARKERS_MS
-        led = [
-            partition.identity.partition
-            for partition in self._node.replicas.led()
-            if partition.topic == TRANSACTIONS_TOPIC
-        ]
-        for coordinator in [runtime.shard_at(number).require_loaded() for number in led]:
-            for transactional_id, metadata in list(coordinator.open.items()):
-                while metadata.state.is_commit and coordinator.latest(transactional_id) is metadata:
-                    if self._node.clock.now_ms() > deadline_ms:
-                        raise BackupError("a committed transaction lacks markers: check its partitions' replicas")
-                    await asyncio.sleep(POLL_S)
+        for partition in [
+            partition for partition in self._node.replicas.led() if partition.topic == TRANSACTIONS_TOPIC
+        ]:
+            with self._skipping_errors(cut, partition.identity):
+                coordinator = runtime.shard_at(partition.identity.partition).require_loaded()
+                for transactional_id, metadata in list(coordinator.open.items()):
+                    while metadata.state.is_commit and coordinator.latest(transactional_id) is metadata:
+                        if self._node.clock.now_ms() <= deadline_ms and cut.stuck.get(transactional_id) is not metadata:
+                            await asyncio.sleep(POLL_S)
+                        elif cut.may_be_partial:
+                            cut.stuck[transactional_id] = metadata
+                            break
+                        else:
+                            raise BackupError("a committed transaction lacks markers: check its partitions' replicas")
 
-    async def collect(self, cut_id: str) -> list[tuple[TopicIdPartition, RemoteLog]]:
+    async def collect(self, cut_id: str) -> list[tuple[TopicIdPartition, RemoteLog | None]]:
         """Release the high watermarks, and return partitions that were uploaded since the last call."""
         cut = self._require(cut_id)
         self._release()

@@ -1,15 +1,18 @@
 """Fills the log of a restored partition that must be local. Its followers replicate the records as usual."""
 
 import asyncio
+from functools import partial
 
-from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
+from ottla.cluster.groups.records.restored_offsets import with_lowered_offsets
+from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
-from ottla.cluster.object_storage.leaders.lost_objects import accept_loss
+from ottla.cluster.object_storage.leaders.repairs import intact_chunks
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
-from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
+from ottla.kraft.metadata.remote_log import RemoteLog
+from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.records.batch import CONTROL_BIT, HEADER_BYTES, TRANSACTIONAL_BIT, empty_batch, iter_headers, seal
 from ottla.records.transactions import AbortedBatches
 from ottla.storage.work_steps import yield_to_loop
@@ -27,30 +30,32 @@ class Downloader:
         self._slots = asyncio.Semaphore(DOWNLOADS_MAX)
 
     async def download(self, partition: Partition, epoch: int) -> None:
-        """Append all records, and let the partition serve when they are committed. Raises OttlaError."""
-        remote, log = partition.remote, partition.log
+        """Append the next records, or let the partition serve when all are committed. Raises OttlaError."""
+        remote = partition.remote
         async with self._slots:
-            chunks = self._chains.chunks_between(remote, log.log_end_offset, remote.end_offset)
-            place = await anext(chunks, None)
-        while place is not None:
-            async with self._slots:
-                partition.require_writable(acks_all=True)
-                await self._append(partition, epoch, *place)
-                place = await anext(chunks, None)
-            await _until_committed(partition, epoch)
+            partition.require_writable(acks_all=True)
+            offsets = range(partition.log.log_end_offset, remote.end_offset)
+            window = await anext(self._chains.windows(remote, offsets), None)
+            if window is not None:
+                await self._append(
+                    partition, epoch, await intact_chunks(self._chains, self._commits, partition, window)
+                )
         await _until_committed(partition, epoch)
-        await self._commits.commit_log(partition, epoch, RemoteLog(version=remote.version))
+        if window is None:
+            await self._commits.commit_log(partition, epoch, remote, RemoteLog(version=remote.version))
 
-    async def _append(self, partition: Partition, epoch: int, chain: ObjectChain, entry: ManifestEntry) -> None:
-        try:
-            chunk = await self._chains.read_chunk(chain, entry)
-        except LOST as error:
-            chunk = accept_loss(self._node, partition, entry, error)
-        await yield_to_loop()
-        partition.leader_in(epoch)
-        end = partition.log.log_end_offset
-        batches = _plain_batches(chunk, end, max(partition.log.epoch_at(end - 1), 0))
-        partition.append_restored(batches, self._node.clock.wall_ms())
+    async def _append(self, partition: Partition, epoch: int, chunks: list[Chunk]) -> None:
+        ends = self._node.metadata.image.restore.ends if partition.topic == OFFSETS_TOPIC else ()
+        limits = {(topic, number): end_offset for topic, number, end_offset in ends}
+        for chunk in chunks:
+            await yield_to_loop()
+            partition.leader_in(epoch)
+            end = partition.log.log_end_offset
+            batches = _plain_batches(chunk, end, max(partition.log.epoch_at(end - 1), 0))
+            if limits:
+                batches = await self._node.disk.work(partial(with_lowered_offsets, batches, limits))
+                partition.leader_in(epoch)
+            partition.append_restored(batches, self._node.clock.wall_ms())
         self._node.replicas.request_flush(partition)
 
 

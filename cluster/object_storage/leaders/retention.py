@@ -5,19 +5,25 @@ The partition's start is committed to the metadata log before any record is dele
 
 import asyncio
 import logging
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
+from ottla.cluster.clocks.recorded_times import ClockLag
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.object_storage.chains.chain_store import ChainStore
+from ottla.cluster.object_storage.chains.chain_store import ChainStore, ChunkPlace
+from ottla.cluster.object_storage.chains.reading_back import read_back
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
+from ottla.cluster.object_storage.leaders.repairs import STEP_S
+from ottla.cluster.object_storage.leaders.retention_rules import RetentionRules
+from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain
+from ottla.kraft.metadata.remote_log import RemoteLog, entry_without_object, overlap
 from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
@@ -43,6 +49,9 @@ class Retention:
         self._store_check = store_check
         self._slots = asyncio.Semaphore(REQUESTS_MAX)
         self._lines = RateLimitedLogger(log, LASTING_S)
+        self._clock_lags = WeakKeyDictionary[Partition, ClockLag]()
+        """Those that are not committed yet."""
+        node.housekeeping.on_clock_set.add(self._note_clock_lag)
 
     async def delete_before(self, partition: Partition, offset: int) -> None:
         """Raise the partition's start offset, without a request to the store. Raises OttlaError."""
@@ -65,10 +74,7 @@ class Retention:
                 async for partition in in_slices(list(self._node.replicas.led())):
                     if not partition.uses_object_store or partition.remote.is_downloading:
                         continue
-                    local = partition.log
-                    expired = local.expired_offset(local.config, self._now_ms(), partition.high_watermark)
-                    # Segments below the local start count as expired, but their records may still be remote.
-                    if (offset := max(expired, partition.start_offset)) > local.local_start_offset:
+                    if (offset := self._rules(partition).start_offset()) > partition.log.local_start_offset:
                         tasks.create_task(self._delete_expired(partition, offset))
 
     async def _delete_expired(self, partition: Partition, offset: int) -> None:
@@ -77,9 +83,45 @@ class Retention:
         except OttlaError as error:
             self._lines.write(logging.WARNING, "retention postponed", partition=partition.name, reason=str(error))
 
-    def _now_ms(self) -> int:
-        """Without a trusted clock nothing counts as old."""
-        return self._node.clock.wall_ms() if self._node.clock.may_delete else 0
+    def _rules(self, partition: Partition) -> RetentionRules:
+        local, now_ms, end_offset = partition.log, self._node.trusted_wall_ms(), partition.high_watermark
+        remote = self._with_clock_lag(partition)
+        return RetentionRules(
+            remote,
+            local.config,
+            now_ms,
+            local.local_start_offset,
+            local.expired_offset(replace(local.config, retention_bytes=-1), now_ms, end_offset),
+            local.expired_offset(replace(local.config, retention_ms=-1), now_ms, end_offset),
+            sum(segment.size for segment in local.segments if segment.base_offset >= remote.end_offset),
+        )
+
+    def _note_clock_lag(self, lag: ClockLag) -> None:
+        """The logs correct their append times, but objects do not change."""
+        for partition in self._node.replicas.led():
+            if partition.uses_object_store:
+                earlier = self._clock_lags.get(partition)
+                by_ms = lag.by_ms + (earlier.by_ms if earlier else 0)
+                self._clock_lags[partition] = ClockLag(lag.first_ms, lag.last_ms + lag.by_ms - by_ms, by_ms)
+
+    def _with_clock_lag(self, partition: Partition) -> RemoteLog:
+        remote, lag = partition.remote, self._clock_lags.get(partition)
+        if lag is None:
+            return remote
+        clock_set_ms = max(remote.clock_set_ms, lag.last_ms + lag.by_ms)
+        return replace(remote, clock_lag_ms=remote.clock_lag_ms + lag.by_ms, clock_set_ms=clock_set_ms)
+
+    def has_clock_lag(self, partition: Partition) -> bool:
+        """Return whether `commit_clock_lag` is due."""
+        return partition in self._clock_lags
+
+    async def commit_clock_lag(self, partition: Partition, epoch: int) -> None:
+        """Note in the metadata that the append times in the objects may be too early. Raises OttlaError."""
+        lag = self._clock_lags[partition]
+        if partition.remote.chains:
+            await self._commits.commit_log(partition, epoch, partition.remote, self._with_clock_lag(partition))
+        if self._clock_lags[partition] is lag:
+            del self._clock_lags[partition]
 
     def freeable_offset(self, partition: Partition, end_offset: int) -> int:
         """Return where the local log would start under the local retention, if it were uploaded up to `end_offset`."""
@@ -92,51 +134,59 @@ class Retention:
             retention_ms=config.local_retention_ms,
             retention_bytes=config.local_retention_bytes,
         )
-        return partition.log.expired_offset(local, self._now_ms(), end_offset)
+        return partition.log.expired_offset(
+            local, self._node.trusted_wall_ms(), min(end_offset, partition.high_watermark)
+        )
 
-    async def free_disk(self, partition: Partition, epoch: int) -> None:
-        """Apply the local retention, if all nodes see the store and it has the objects now. Raises OttlaError."""
-        remote = partition.remote
-        start = partition.local_start_offset
-        end = self.freeable_offset(partition, remote.end_offset)
+    async def free_disk(self, partition: Partition, epoch: int, checked_offset: int) -> int:
+        """Read the next objects back, and apply the local retention to the records of those that are intact.
+
+        checked_offset: the result of the previous call, or 0. Raises OttlaError, also unless all nodes see the store.
+        """
+        remote, state = partition.remote, partition.leader_in(epoch)
+        offsets = range(
+            max(checked_offset, partition.local_start_offset), self.freeable_offset(partition, remote.end_offset)
+        )
+        # A replica that is away may have the last copy of the records in a gap.
+        needed = remote.also_local(0) if len(state.isr) == len(state.replicas) else [remote.offsets]
+        checked_offset = offsets.stop
         async with self._slots:
             await self._store_check.require_shared(self._node.require_url())
-            chunks = self._chains.chunks_between(remote, start, end)
-            last_chunks = {entry.name: (chain, entry) async for chain, entry in chunks}
-            for chain, entry in last_chunks.values():
-                await self._chains.require_stored(chain, entry)
-        # The settings may have changed meanwhile.
-        self._advance_local_start(partition, epoch, min(end, self.freeable_offset(partition, end)))
+            if part := next(filter(None, (overlap(offsets, other) for other in needed)), None):
+                result = await read_back(ChainStore(self._chains.stores), remote, part, limit_s=STEP_S)
+                await self._commits.report_losses(partition.identity, result.losses)
+                checked_offset = result.end_offset
+        # The settings and the losses may have changed meanwhile.
+        old, local = partition.remote, range(partition.local_start_offset, checked_offset)
+        lost = (overlap(overlap(loss.offsets, local), other) for loss in old.losses for other in needed)
+        intact_offset = min([checked_offset, *(part.start for part in lost if part)])
+        if (end := self.freeable_offset(partition, intact_offset)) > partition.log.local_start_offset:
+            assert end <= min(intact_offset, old.end_offset), (partition.name, end, intact_offset, old)
+            await self._commits.commit_log(partition, epoch, old, replace(old, freed_offset=max(old.freed_offset, end)))
+            self._advance_local_start(partition, epoch, min(end, self.freeable_offset(partition, end)))
+        if intact_offset < checked_offset:
+            raise BackupError(f"the object with offset {intact_offset} is missing or damaged")
+        return checked_offset
 
     def has_expired_chunks(self, partition: Partition) -> bool:
         """Return whether `expire_chunks` would change anything. This needs no request to the store."""
-        chains = partition.remote.chains
-        return bool(chains) and self._is_expired(partition, chains, chains[0].first)
+        return bool(partition.remote.chains) and self._rules(partition).is_expired(partition.remote.chains[0].first)
 
     async def expire_chunks(self, partition: Partition, epoch: int) -> None:
         """Apply the total retention to the first chain. Raises OttlaError."""
-        remote = partition.remote
-        chain = remote.chains[0]
+        old, rules = partition.remote, self._rules(partition)
+        chain = old.chains[0]
         async with self._slots:
-            retained = self._chains.walk(chain, lambda entry: not self._is_expired(partition, remote.chains, entry))
-            first = await anext(retained, None)
-        if first is None:
-            remote = replace(remote, start_offset=chain.end_offset)
+            place = await anext(self._chains.walk(chain, lambda entry: not rules.is_expired(entry)), None)
+        if place is None and (rest := range(max(chain.root.end_offset, chain.start_offset), chain.end_offset)):
+            # These offsets are lost, so their age is unknown.
+            entry = entry_without_object(rest, self._node.clock.wall_ms())
+            place = ChunkPlace(chain := replace(chain, root=entry), entry, rest)
+        if place is None:
+            new = replace(old, start_offset=chain.end_offset)
         else:
-            await self._chains.require_stored(chain, first)
-            chains = (replace(chain, first=first), *remote.chains[1:])
-            remote = replace(remote, start_offset=first.base_offset, chains=chains)
-        await self._commits.commit_log(partition, epoch, remote)
-
-    def _is_expired(self, partition: Partition, chains: tuple[ObjectChain, ...], entry: ManifestEntry) -> bool:
-        local, config = partition.log, partition.log.config
-        if entry.end_offset <= partition.start_offset:
-            return True
-        if not config.deletes or entry.end_offset > local.local_start_offset:
-            return False
-        if 0 <= config.retention_ms < self._now_ms() - max(entry.append_ms, partition.remote.restored_ms):
-            return True
-        # Each record counts at most once, and failed uploads not at all (KAFKA-17062).
-        later_bytes = chains[0].root.end_byte - entry.end_byte + sum(chain.size_bytes for chain in chains[1:])
-        later_bytes += sum(segment.size for segment in local.segments if segment.base_offset >= chains[-1].end_offset)
-        return 0 <= config.retention_bytes <= later_bytes
+            chain = replace(chain, start_offset=place.offsets.start, first=place.entry)
+            new = replace(old, start_offset=max(old.start_offset, chain.start_offset), chains=(chain, *old.chains[1:]))
+        # The settings may have changed meanwhile.
+        if partition.log.config is rules.config:
+            await self._commits.commit_log(partition, epoch, old, new)

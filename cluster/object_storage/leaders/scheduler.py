@@ -6,75 +6,82 @@ partition causes no request.
 
 import asyncio
 import logging
+from collections import Counter
 from collections.abc import Awaitable, Iterator
 from contextlib import suppress
 from enum import Enum
 from itertools import islice
 from typing import NamedTuple
 
-from msgspec.structs import replace
-
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
+from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import LeaderCuts
 from ottla.cluster.object_storage.leaders.downloads import Downloader
-from ottla.cluster.object_storage.leaders.lost_objects import intact_chains
+from ottla.cluster.object_storage.leaders.elections import Elections, has_lost_metadata
+from ottla.cluster.object_storage.leaders.repairs import Repairs, repairable_offsets
 from ottla.cluster.object_storage.leaders.retention import Retention
+from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.replication.partition_state import LeaderState
+from ottla.cluster.replication.partition_state import ElectedState, LeaderState
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
+from ottla.kraft.metadata.remote_log import RemoteState
+from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
 
 SWEEP_S = 1.0
 RETRY_MS, RETRY_MS_MAX = 1000, 15_000
-COPIES_MAX = 2
 PROBLEMS_MAX = 5
-OBJECT_COST_BYTES, WASTE_BYTES_MIN = 256 << 10, 4 << 20
-"""A restore downloads the objects of a compacted topic one by one, so each counts as this much. A backup is replaced
-when it exceeds twice the log by the minimum."""
-ERASED_MS = 7 * 24 * 3_600_000
-"""At this age, a backup is replaced if it is larger than the log at all, so that erased values do not stay forever."""
 
 
 class Job(Enum):
     """The jobs, as error messages name them."""
 
+    SEARCH = "look for its objects"
+    NOTE_GAP = "continue after its uploaded records"
     DOWNLOAD = "download"
-    CLOSE_GAP = "find its objects"
     FORGET = "leave the previous store"
     REPLACE = "replace its backup"
-    REPAIR = "repair its backup"
+    CHECK = "check lost objects"
+    REPAIR = "upload lost objects again"
+    NOTE_CLOCK = "note a change of the clock"
     CUT = "upload for a restore point"
     FREE = "free its disk"
     EXPIRE = "delete remote records"
     UPLOAD = "upload"
     COPY = "copy from the source"
+    SCRUB = "scrub its objects"
 
 
-class _Failure(NamedTuple):
+RUNNING_MAX = {Job.COPY: 4, Job.CHECK: 4, Job.SEARCH: 8, Job.SCRUB: 1}
+"""Of one node. The other jobs wait for their own slots."""
+
+
+class _Pause(NamedTuple):
+    """reason: "" unless the job has failed."""
+
     reason: str
     pause_ms: int
     retry_ms: int
 
 
 class _Progress:
-    """Of one partition. uploaded_ms: when it last had nothing to upload. failures: of jobs that are still due."""
+    """Of one partition. uploaded_ms: when it last had nothing to upload. pauses: of jobs that are still due."""
 
-    __slots__ = ("failures", "is_busy", "retention_ms", "suspect_offset", "uploaded_ms")
+    __slots__ = ("checked", "is_busy", "pauses", "retention_ms", "uploaded_ms")
 
     def __init__(self, now_ms: int) -> None:
         self.is_busy = False
-        self.suspect_offset: int | None = None
-        """An object from here on may be lost."""
+        self.checked = 0, 0
+        """A leader epoch, and the offset up to which it has read back the records that are about to leave the disk."""
         self.uploaded_ms = self.retention_ms = now_ms
-        self.failures: dict[Job, _Failure] = {}
+        self.pauses: dict[Job, _Pause] = {}
 
 
 class LeaderScheduler:
@@ -87,32 +94,37 @@ class LeaderScheduler:
         commits: RemoteLogCommits,
         cuts: LeaderCuts,
         retention: Retention,
+        errors: UnexpectedErrors,
     ) -> None:
         self.wake = asyncio.Event()
         self._node = node
         self._cuts = cuts
-        self._stores = chains.stores
-        self._commits = commits
         self._retention = retention
+        self._errors = errors
         self._uploader = uploads.Uploader(node, chains, commits)
         self._downloader = Downloader(node, chains, commits)
+        self._repairs = Repairs(node, chains, commits, self._uploader)
+        self._elections = Elections(node, chains.stores, commits)
         self._progress: dict[Partition, _Progress] = {}
-        self._copies = self._interval_ms = 0
+        self._running = Counter[Job]()
+        self._interval_ms = 0
         self._lines = RateLimitedLogger(log, LASTING_S)
 
     async def run_jobs(self) -> None:
         """Run until cancelled."""
+        self._progress.clear()
         async with asyncio.TaskGroup() as tasks:
             while True:
                 self.wake.clear()
                 self._interval_ms, now_ms = self._node.setting("backup.interval.ms"), self._node.clock.now_ms()
-                for partition in self._node.replicas.led():
-                    if partition not in self._progress:
+                self._repairs.read_settings()
+                for partition in self._node.replicas.partitions.values():
+                    if _is_elected(partition) and partition not in self._progress:
                         self._progress[partition] = _Progress(now_ms)
                 async for partition, progress in in_slices(list(self._progress.items())):
                     if progress.is_busy:
                         continue
-                    if not isinstance(partition.role, LeaderState):
+                    if not _is_elected(partition):
                         del self._progress[partition]
                     elif self._next_job(partition, progress):
                         progress.is_busy = True
@@ -122,97 +134,108 @@ class LeaderScheduler:
                         await self.wake.wait()
 
     async def _work(self, partition: Partition, progress: _Progress) -> None:
-        while isinstance(state := partition.role, LeaderState) and (job := self._next_job(partition, progress)):
-            cut = self._cuts.current
+        while _is_elected(partition) and (job := self._next_job(partition, progress)):
+            cut, role = self._cuts.current, partition.role
+            self._running[job] += 1
             try:
-                await self._run(job, partition, state.leader_epoch)
-                progress.failures.pop(job, None)
+                with self._errors.as_job_failure():
+                    await self._run(job, partition, role.leader_epoch)
+                if job is Job.CHECK:
+                    # A loss that lasts is checked again and again, because its objects may come back.
+                    self._pause(progress, job, "")
+                else:
+                    progress.pauses.pop(job, None)
             except OttlaError as error:
-                if partition.role is state:
-                    self._note_failure(partition, progress, job, error)
-                    if job in (Job.CUT, Job.CLOSE_GAP) and partition in cut.pending:
+                if partition.role is role:
+                    self._pause(progress, job, f"cannot {job.value}: {error}")
+                    event = f"partition cannot {job.value}"
+                    self._lines.write(logging.WARNING, event, partition=partition.name, error=str(error))
+                    if job in (Job.CUT, self._precondition(partition)) and partition in cut.pending:
                         cut.report(partition, error)
+            finally:
+                self._running[job] -= 1
+            if job in (Job.COPY, Job.SEARCH) and job not in progress.pauses and not self._next_job(partition, progress):
+                # Other partitions may wait for this one.
+                self.wake.set()
             await asyncio.sleep(0)
         progress.is_busy = False
 
-    def _note_failure(self, partition: Partition, progress: _Progress, job: Job, error: OttlaError) -> None:
-        pause_ms = min(2 * progress.failures[job].pause_ms, RETRY_MS_MAX) if job in progress.failures else RETRY_MS
-        progress.failures[job] = _Failure(
-            f"cannot {job.value}: {error}", pause_ms, self._node.clock.now_ms() + pause_ms
-        )
-        self._lines.write(logging.WARNING, f"partition cannot {job.value}", partition=partition.name, error=str(error))
+    def _pause(self, progress: _Progress, job: Job, reason: str) -> None:
+        pause_ms = min(2 * progress.pauses[job].pause_ms, RETRY_MS_MAX) if job in progress.pauses else RETRY_MS
+        progress.pauses[job] = _Pause(reason, pause_ms, self._node.clock.now_ms() + pause_ms)
 
     def _next_job(self, partition: Partition, progress: _Progress) -> Job | None:
         due, now_ms = list(self._due_jobs(partition, progress)), self._node.clock.now_ms()
-        progress.failures = {job: failure for job, failure in progress.failures.items() if job in due}
+        if partition not in self._cuts.current.pending:
+            progress.pauses = {job: pause for job, pause in progress.pauses.items() if job in due}
         for job in due:
-            is_paused = job in progress.failures and now_ms < progress.failures[job].retry_ms
-            if not is_paused and not (job is Job.COPY and self._copies >= COPIES_MAX):
+            retry_ms = progress.pauses[job].retry_ms if job in progress.pauses else 0
+            if job is Job.SCRUB:
+                retry_ms = max(retry_ms, self._repairs.next_scrub_ms)
+            if now_ms >= retry_ms and (job not in RUNNING_MAX or self._running[job] < RUNNING_MAX[job]):
                 return job
         return None
 
     def _due_jobs(self, partition: Partition, progress: _Progress) -> Iterator[Job]:
         """Yield the most urgent first."""
-        if job := self._precondition(partition):
-            yield job
+        remote, precondition = partition.remote, self._precondition(partition)
+        if precondition not in (None, Job.DOWNLOAD):
+            yield precondition
             return
-        if progress.suspect_offset is not None:
-            yield Job.REPAIR
-        if partition in self._cuts.current.pending:
+        if partition in self._cuts.current.pending and not precondition:
             yield Job.CUT
             return
-        yield from self._retention_jobs(partition, progress)
-        if not partition.log.config.is_backed_up:
+        if remote.losses:
+            repairable = list(repairable_offsets(partition))
+            yield from [Job.CHECK] * (len(repairable) < len(remote.losses)) + [Job.REPAIR] * bool(repairable)
+        if precondition:
+            yield precondition
             return
-        if self._is_upload_due(partition, progress):
+        if self._retention.has_clock_lag(partition):
+            yield Job.NOTE_CLOCK
+        yield from self._retention_jobs(partition, progress)
+        if partition.log.config.is_backed_up and self._is_upload_due(partition, progress):
             yield Job.UPLOAD
-        if not all(map(self._node.owns, partition.remote.chains)):
+        if partition.log.config.is_backed_up and self._repairs.next_copy(partition):
             yield Job.COPY
+        if self._repairs.is_scrub_due(remote):
+            yield Job.SCRUB
 
     def _precondition(self, partition: Partition) -> Job | None:
         """Return a job that must come before all others."""
         remote, local = partition.remote, partition.log
+        if isinstance(partition.role, ElectedState):
+            return Job.SEARCH if remote.state is RemoteState.SEARCHING else Job.NOTE_GAP
         if remote.is_downloading:
             return Job.DOWNLOAD
-        if not remote.chains:
-            return None
-        if partition.has_remote_part:
-            return Job.CLOSE_GAP if local.local_start_offset > remote.end_offset else None
-        if remote.chains[0].url != self._node.url:
+        if local.local_start_offset > remote.end_offset and self._node.url:
+            is_tiered = max(local.config.local_retention_ms, local.config.local_retention_bytes) >= 0
+            if remote.chains or (is_tiered and has_lost_metadata(partition)):
+                return Job.SEARCH
+        if remote.chains and not self._node.url and not partition.has_remote_part:
             return Job.FORGET
-        registration = self._node.metadata.image.partition(*partition.identity)
-        if registration is not None and remote.leader_epoch < registration.unclean_epoch and partition.stays_local:
+        if remote.chains and partition.topic in RESERVED_TOPICS and remote.leader_epoch < partition.unclean_epoch:
             return Job.REPLACE
         return None
 
     def _retention_jobs(self, partition: Partition, progress: _Progress) -> list[Job]:
         now_ms, local, remote = self._node.clock.now_ms(), partition.log, partition.remote
-        if now_ms < progress.retention_ms or self._cuts.is_pinned(partition):
+        if now_ms < progress.retention_ms or not partition.uses_object_store or self._cuts.is_pinned(partition):
             return []
         jobs = []
         if self._retention.freeable_offset(partition, remote.end_offset) > local.local_start_offset:
-            jobs.append(Job.FREE)
+            # The topic was compacted before it became a tiered one.
+            jobs.append(Job.REPLACE if uploads.has_erased_records(partition) else Job.FREE)
+        else:
+            progress.checked = 0, 0
         if self._retention.has_expired_chunks(partition):
             jobs.append(Job.EXPIRE)
         expired = self._retention.freeable_offset(partition, partition.last_stable_offset)
         if expired > partition.uploaded_offset:
             jobs.append(Job.UPLOAD)
-        if local.config.compacts and not partition.has_remote_part and self._is_outdated(partition):
-            jobs.append(Job.REPLACE)
         if not jobs:
             progress.retention_ms = now_ms + self._node.config.log_retention_check_interval_ms
         return jobs
-
-    def _is_outdated(self, partition: Partition) -> bool:
-        """Return whether the backup of a compacted log should be replaced."""
-        local, remote = partition.log, partition.remote
-        if (
-            remote.size_bytes > local.size_bytes
-            and self._node.clock.wall_ms() - remote.chains[0].created_ms > ERASED_MS
-        ):
-            return True
-        surplus = sum(chain.objects for chain in remote.chains) - len(local.segments) // uploads.OBJECT_CHUNKS_MAX
-        return remote.size_bytes + OBJECT_COST_BYTES * surplus > 2 * local.size_bytes + WASTE_BYTES_MIN
 
     def _is_upload_due(self, partition: Partition, progress: _Progress) -> bool:
         start, end, now_ms = partition.uploaded_offset, partition.last_stable_offset, self._node.clock.now_ms()
@@ -226,37 +249,29 @@ class LeaderScheduler:
 
     def _run(self, job: Job, partition: Partition, epoch: int) -> Awaitable[None]:
         return {
+            Job.SEARCH: self._elections.search,
+            Job.NOTE_GAP: self._elections.note_gap,
             Job.DOWNLOAD: self._downloader.download,
-            Job.CLOSE_GAP: self._uploader.close_gap,
             Job.FORGET: self._uploader.forget_chains,
             Job.REPLACE: self._replace,
+            Job.CHECK: self._repairs.check_losses,
+            Job.REPAIR: self._repairs.repair,
+            Job.NOTE_CLOCK: self._retention.commit_clock_lag,
             Job.CUT: self._upload_cut,
             Job.FREE: self._free,
-            Job.REPAIR: self._repair,
             Job.EXPIRE: self._retention.expire_chunks,
             Job.UPLOAD: self._upload,
-            Job.COPY: self._copy,
+            Job.COPY: self._repairs.copy,
+            Job.SCRUB: self._repairs.scrub,
         }[job](partition, epoch)
 
-    def suspect(self, partition: Partition, offset: int) -> None:
-        """Look for a lost object from an offset on, if this node leads the partition and has these records."""
-        progress = self._progress.get(partition)
-        if progress is not None and progress.suspect_offset is None and offset >= partition.log.local_start_offset:
-            progress.suspect_offset = offset
-
-    async def _repair(self, partition: Partition, epoch: int) -> None:
-        progress, remote = self._progress[partition], partition.remote
-        chains = await intact_chains(self._stores, partition, max(progress.suspect_offset or 0, remote.start_offset))
-        if chains != remote.chains:
-            await self._commits.commit_log(partition, epoch, replace(remote, chains=chains, last_epoch=-1))
-        progress.suspect_offset = None
-
     async def _free(self, partition: Partition, epoch: int) -> None:
-        try:
-            await self._retention.free_disk(partition, epoch)
-        except LOST:
-            self.suspect(partition, partition.log.local_start_offset)
-            raise
+        progress = self._progress[partition]
+        checked_epoch, checked_offset = progress.checked
+        progress.checked = (
+            epoch,
+            await self._retention.free_disk(partition, epoch, checked_offset * (checked_epoch == epoch)),
+        )
 
     async def _upload(self, partition: Partition, epoch: int) -> None:
         end_offset, now_ms = partition.last_stable_offset, self._node.clock.now_ms()
@@ -275,21 +290,13 @@ class LeaderScheduler:
         cut.report(partition, await self._uploader.upload_cut(partition, cut.pending[partition]))
         self._progress[partition].uploaded_ms = self._node.clock.now_ms()
 
-    async def _copy(self, partition: Partition, epoch: int) -> None:
-        self._copies += 1
-        try:
-            await self._uploader.copy(partition, epoch)
-        finally:
-            self._copies -= 1
-        if all(map(self._node.owns, partition.remote.chains)):
-            self.wake.set()
-
     def problems(self) -> list[str]:
         """Return the first failures of this node's partitions."""
         failures = (
-            f"{partition.name} {failure.reason}"
+            f"{partition.name} {pause.reason}"
             for partition, progress in self._progress.items()
-            for failure in progress.failures.values()
+            for pause in progress.pauses.values()
+            if pause.reason
         )
         return list(islice(failures, PROBLEMS_MAX))
 
@@ -298,16 +305,20 @@ class LeaderScheduler:
         progress, local = self._progress.get(partition), partition.log
         if progress is None or not partition.uses_object_store:
             return ""
-        for failure in progress.failures.values():
-            return failure.reason
+        for reason in filter(None, (pause.reason for pause in progress.pauses.values())):
+            return reason
         if partition.remote.is_downloading:
             return f"is being restored: offset {local.log_end_offset} of {partition.remote.end_offset}"
         if not local.config.is_backed_up:
             return f"does not upload: {URL_KEY} is not set"
         if local.config.compacts and partition.has_remote_part:
-            return f"compaction keeps all tombstones, and the remote records before offset {local.local_start_offset}"
+            return "compaction keeps all tombstones, because some records are only in the object store"
         if partition.uploaded_offset >= partition.last_stable_offset < partition.high_watermark:
             return f"uploads wait for the open transaction at offset {partition.last_stable_offset}"
         if 0 <= local.config.local_retention_bytes < local.size_bytes // 2:
             return "frees its disk in whole segments, once they are uploaded: a lower segment.bytes frees it sooner"
         return ""
+
+
+def _is_elected(partition: Partition) -> bool:
+    return isinstance(partition.role, LeaderState | ElectedState)

@@ -4,22 +4,25 @@ import asyncio
 from collections.abc import AsyncIterator, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from typing import NamedTuple
+from weakref import WeakKeyDictionary
 
 from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.chain_store import LOST, ChainStore
-from ottla.cluster.object_storage.chains.object_format import Chunk, summary
+from ottla.cluster.object_storage.chains.object_format import Chunk
+from ottla.cluster.object_storage.chains.reading_back import require_intact
 from ottla.cluster.object_storage.dependencies import StorageDependencies
-from ottla.cluster.object_storage.keys import partition_folder
+from ottla.cluster.object_storage.keys import TAIL, ObjectName, partition_folder
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.leaders.cuts import PartitionCut
-from ottla.cluster.object_storage.leaders.lost_objects import accept_loss
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.replication.partition import Partition
-from ottla.kraft.metadata.remote_log import ObjectChain, RemoteLog
+from ottla.kraft.metadata.remote_log import Loss, ObjectChain, RemoteLog, without
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
+from ottla.storage.leader_epochs import LeaderEpochs
 from ottla.storage.work_steps import yield_to_loop
 
 CHUNK_BYTES = 1 << 20
@@ -28,10 +31,23 @@ OBJECT_CHUNKS_MAX = 64
 UPLOADS_MAX, SMALL_UPLOADS_MAX = 4, 16
 """A restore point uploads a little of every active partition, which takes time but no memory."""
 FAILURE_PAUSE_S = 1.0
+EPOCHS_MAX = 32
+TAIL_CHAINS_MAX = 32
+TAIL_REUSE_MS = 12 * 3_600_000
+"""Below the age at which an object is deleted if no restore point names it."""
+
+
+class _Tail(NamedTuple):
+    """The records that a restore point has beyond the partition's own chains, and when their first was uploaded."""
+
+    log: RemoteLog
+    cut: PartitionCut
+    loss_reports: int
+    began_ms: int
 
 
 class Uploader:
-    """The jobs that change the chains of a partition in one leader epoch. They raise OttlaError."""
+    """The jobs that upload the log of a partition in one leader epoch. They raise OttlaError."""
 
     def __init__(self, node: StorageDependencies, chains: ChainStore, commits: RemoteLogCommits) -> None:
         self._node = node
@@ -39,120 +55,150 @@ class Uploader:
         self._commits = commits
         self._slots = asyncio.Semaphore(UPLOADS_MAX)
         self._small_slots = asyncio.Semaphore(SMALL_UPLOADS_MAX)
+        self._tails = WeakKeyDictionary[Partition, _Tail]()
 
     async def upload(self, partition: Partition, epoch: int, end_offset: int) -> None:
         """Upload and commit the next object. end_offset: at most the last stable offset."""
-        async with self._slot(bytes_between(partition, partition.uploaded_offset, end_offset)):
-            remote = partition.remote
-            chunks = await _read_object(partition, epoch, range(partition.uploaded_offset, end_offset), {})
-            if not chunks:
-                return
-            chains = await self._with_object(partition, epoch, remote.chains, chunks)
-        await self._commits.commit_log(partition, epoch, _ending_with(remote, chains, partition))
+        old, offsets = partition.remote, range(partition.uploaded_offset, end_offset)
+        if not offsets:
+            return
+        new = (
+            old
+            if old.chains
+            else replace(old, start_offset=offsets.start, compacted_offset=compacted_offset(partition))
+        )
+        chain = await self._upload_object(partition, epoch, old.chain_before(offsets.start), offsets)
+        await self._commits.commit_log(partition, epoch, old, _with_epochs(new.with_chain(chain), partition))
+
+    async def upload_again(self, partition: Partition, epoch: int, offsets: range) -> None:
+        """Replace the objects of some local offsets: of at least the first, and of all if the log was compacted."""
+        old = partition.remote
+        if max(old.compacted_offset, compacted_offset(partition)) > partition.local_start_offset:
+            # A mix of two states of compaction could have a value without its tombstone.
+            await self.replace_backup(partition, epoch, old.end_offset)
+            return
+        chain = await self._upload_object(partition, epoch, old.chain_before(offsets.start), offsets)
+        await self.commit_replacement(partition, epoch, old, chain, offsets.start)
+
+    async def commit_replacement(
+        self, partition: Partition, epoch: int, old: RemoteLog, chain: ObjectChain, start_offset: int
+    ) -> None:
+        """Let a new object take over the offsets from `start_offset` on, if it can be read back."""
+        await require_intact(self._chains.stores, chain, start_offset)
+        new = _without_losses(old.with_chain(chain), range(start_offset, chain.end_offset))
+        await self._commits.commit_log(partition, epoch, old, new)
 
     async def replace_backup(self, partition: Partition, epoch: int, end_offset: int) -> None:
-        """Upload the whole local log again, so that a restore does not download what compaction has removed."""
-        remote, is_unchanged = partition.remote, partition.log.unchanged()
+        """Upload the whole local log again, at least up to `end_offset`, and use it once it was read back."""
         with partition.pause_compaction():
-            offsets = range(partition.start_offset, max(end_offset, remote.end_offset))
-            chains = await self._new_chain(partition, epoch, offsets, {})
+            await partition.log.until_compacted()
+            old, is_unchanged = partition.remote, partition.log.unchanged()
+            new = replace(old, compacted_offset=compacted_offset(partition))
+            local = range(partition.local_start_offset, max(end_offset, old.end_offset))
+            for offsets in without(local, (range(*gap) for gap in old.gaps)):
+                chain = await self._upload_chain(partition, epoch, offsets)
+                await require_intact(self._chains.stores, chain, offsets.start)
+                new = _without_losses(new.with_chain(chain), offsets)
         if not is_unchanged():
-            raise BackupError(f"{partition.name} was compacted during its upload, which will be repeated")
-        await self._commits.commit_log(partition, epoch, _ending_with(remote, chains, partition))
+            raise BackupError(f"{partition.name} has changed during its upload, which will be repeated")
+        await self._commits.commit_log(partition, epoch, old, _with_epochs(new, partition))
 
     async def upload_cut(self, partition: Partition, cut: PartitionCut) -> RemoteLog:
         """Return the remote log of a restore point.
 
-        Records that the partition's own chains must not have get a chain for this restore point alone: those from an
-        open transaction on, which counts as aborted there, and those that were deleted since the cut began.
+        Records that the partition's own chains must not have get a chain for restore points alone: those from an open
+        transaction on, which counts as aborted there, and those that were deleted since the cut began.
         """
+        if has_erased_records(partition):
+            await self.replace_backup(partition, cut.leader_epoch, cut.stable_offset)
         while partition.uploaded_offset < cut.stable_offset:
             await self.upload(partition, cut.leader_epoch, cut.stable_offset)
         partition.leader_in(cut.leader_epoch)
         remote = partition.remote if partition.start_offset == cut.start_offset else cut.remote
-        offsets = range(max(remote.end_offset, cut.start_offset), cut.end_offset)
-        tail = await self._new_chain(partition, cut.leader_epoch, offsets, cut.open_transactions)
+        if remote.compacted_offset < partition.remote.compacted_offset and remote.chains:
+            raise BackupError(f"{partition.name} has just been compacted and trimmed")
+        tail = await self._upload_tail(partition, cut, range(max(remote.end_offset, cut.start_offset), cut.end_offset))
         return RemoteLog(start_offset=cut.start_offset, chains=remote.chains + tail)
 
-    async def copy(self, partition: Partition, epoch: int) -> None:
-        """Copy one object's worth of records from the source of a restore, or from the previous store."""
-        remote, start = partition.remote, partition.start_offset
-        index = next(index for index, chain in enumerate(remote.chains) if not self._node.owns(chain))
-        source, later, chunks = remote.chains[index], remote.chains[index + 1 :], list[Chunk]()
-        async for entry in self._chains.walk(source, lambda entry: entry.end_offset > start):
-            if _is_full(chunks):
-                later = (replace(source, first=entry), *later)
-                break
-            try:
-                chunks.append(await self._chains.read_chunk(source, entry))
-            except LOST as error:
-                local_start = partition.log.local_start_offset
-                if entry.base_offset < local_start:
-                    lost = replace(entry, end_offset=min(entry.end_offset, local_start))
-                    chunks.append(accept_loss(self._node, partition, lost, error))
-                if entry.end_offset > local_start:
-                    # The disk has the rest, which is uploaded again.
-                    remote, later = replace(remote, last_epoch=-1), ()
-                    break
-        chains = remote.chains[:index]
-        if chunks:
-            chains = await self._with_object(partition, epoch, chains, chunks)
-        await self._commits.commit_log(partition, epoch, replace(remote, chains=chains + later))
+    async def _upload_tail(self, partition: Partition, cut: PartitionCut, offsets: range) -> tuple[ObjectChain, ...]:
+        """Use the previous restore point's objects, up to the first transaction that has ended since."""
+        now_ms, loss_reports = self._node.clock.now_ms(), self._node.metadata.image.last_restore_point.loss_reports
+        tail, previous = (
+            _Tail(RemoteLog(start_offset=offsets.start), cut, loss_reports, now_ms),
+            self._tails.pop(partition, None),
+        )
+        if not offsets:
+            return ()
+        if (
+            previous is not None
+            and (previous.cut.leader_epoch, previous.loss_reports) == (cut.leader_epoch, loss_reports)
+            and now_ms - previous.began_ms < TAIL_REUSE_MS
+            and len(previous.log.chains) < TAIL_CHAINS_MAX
+            and previous.log.start_offset == offsets.start
+            and all(map(self._node.owns, previous.log.chains))
+        ):
+            ended = (first for _, first in previous.cut.open_transactions.items() - cut.open_transactions.items())
+            tail = previous._replace(log=previous.log.before(min([offsets.stop, *ended])), cut=cut)
+        while rest := range(tail.log.end_offset, offsets.stop):
+            chain = await self._upload_object(partition, cut.leader_epoch, tail.log.chain_before(rest.start), rest, cut)
+            tail = tail._replace(log=tail.log.with_chain(chain))
+        self._tails[partition] = tail
+        return tail.log.chains
 
     async def forget_chains(self, partition: Partition, epoch: int) -> None:
-        """Stop using the previous store for a partition whose records are all local."""
-        await self._commits.commit_log(partition, epoch, replace(partition.remote, chains=()))
+        """Stop using the previous store of a cluster without one, for a partition whose records are all local."""
+        old = partition.remote
+        await self._commits.commit_log(
+            partition, epoch, old, RemoteLog(start_offset=old.start_offset, version=old.version)
+        )
 
-    async def close_gap(self, partition: Partition, epoch: int) -> None:
-        """Handle a local log that starts after the uploaded end.
+    async def _upload_chain(self, partition: Partition, epoch: int, offsets: range) -> ObjectChain:
+        chain = await self._upload_object(partition, epoch, None, offsets)
+        while rest := range(chain.end_offset, offsets.stop):
+            chain = await self._upload_object(partition, epoch, chain, rest)
+            if chain.start_offset != offsets.start:
+                raise BackupError(f"an upload of {partition.name} is lost already, and will be repeated")
+        return chain
 
-        After a recovery of the quorum, the store has the records although the metadata has lost their commits.
-        Otherwise this replica's own retention has deleted them before the cluster had a store (redpanda#26052).
-        """
-        remote, local_start = partition.remote, partition.log.local_start_offset
-        chain = remote.chains[-1]
-        await self._chains.require_stored(chain, (await self._chains.manifest(chain, chain.root.name))[-1])
-        candidates = [
-            name async for name in self._chains.names(chain) if name.base_offset < local_start <= name.end_offset
-        ]
-        partition.leader_in(epoch)
-        if not candidates and partition.remote.version == remote.version:
-            registration = self._node.metadata.image.partition(*partition.identity)
-            if registration is None or registration.unclean_epoch <= remote.leader_epoch:
-                await self._commits.commit_start(partition, local_start)
-                return
-        name = max(candidates, key=lambda name: name.leader_epoch, default=None)
-        if name is None or name.end_offset > partition.high_watermark:
-            raise BackupError(
-                f"the metadata has lost the objects of {partition.name} from offset {remote.end_offset} on: restore "
-                f"the topic under another name, and delete the records before offset {local_start} here"
-            )
-        chain = replace(chain, root=summary(str(name), await self._chains.manifest(chain, str(name))))
-        await self._commits.commit_log(partition, epoch, _ending_with(remote, (*remote.chains[:-1], chain), partition))
+    async def _upload_object(
+        self,
+        partition: Partition,
+        epoch: int,
+        previous: ObjectChain | None,
+        offsets: range,
+        cut: PartitionCut | None = None,
+    ) -> ObjectChain:
+        """Upload the first of these offsets. cut: given for a tail."""
+        async with self._slot(bytes_between(partition, offsets.start, offsets.stop)):
+            chunks = await _read_object(partition, epoch, offsets, cut.open_transactions if cut else {})
+            return await self.upload_chunks(partition, epoch, previous, chunks, TAIL if cut else "")
 
-    async def _new_chain(
-        self, partition: Partition, epoch: int, offsets: range, open_transactions: Mapping[int, int]
-    ) -> tuple[ObjectChain, ...]:
-        chains: tuple[ObjectChain, ...] = ()
-        while offsets:
-            async with self._slot(bytes_between(partition, offsets.start, offsets.stop)):
-                chunks = await _read_object(partition, epoch, offsets, open_transactions)
-                chains = await self._with_object(partition, epoch, chains, chunks)
-            offsets = range(chains[-1].end_offset, offsets.stop)
-        return chains
-
-    async def _with_object(
-        self, partition: Partition, epoch: int, chains: tuple[ObjectChain, ...], chunks: list[Chunk]
-    ) -> tuple[ObjectChain, ...]:
-        """Upload an object that follows these chains. It empties `chunks`, because its caller may wait for long."""
+    async def upload_chunks(
+        self, partition: Partition, epoch: int, previous: ObjectChain | None, chunks: Sequence[Chunk], prefix: str = ""
+    ) -> ObjectChain:
+        """Upload an object. It extends the chain that ends before it if possible, and otherwise begins a new one."""
         url, folder = self._node.require_url(), partition_folder(self._node.cluster_id, *partition.identity)
-        if chains and chains[-1].url == url and chains[-1].folder.startswith(f"{folder}/"):
-            chains = (*chains[:-1], await self._chains.extend_chain(chains[-1], chunks, epoch))
-        else:
-            folder += f"/{self._node.random_name()}"
-            chains += (await self._chains.begin_chain(url, folder, chunks, epoch, self._node.clock.wall_ms()),)
-        chunks.clear()
-        return chains
+        if previous is not None and previous.url == url and previous.folder.startswith(f"{folder}/"):
+            last = ObjectName.parse(previous.root.name)
+            is_last = all(
+                chain.root.end_offset <= previous.end_offset
+                for chain in (previous, *partition.remote.chains)
+                if chain.folder == previous.folder
+            )
+            # After an unclean election, the folder may have objects with other records at the next offsets.
+            if (
+                last
+                and is_last
+                and last.end_offset == previous.end_offset
+                and last.leader_epoch >= partition.unclean_epoch
+            ):
+                try:
+                    return await self._chains.extend_chain(previous, chunks, epoch)
+                except LOST as error:
+                    loss = Loss(last.base_offset, last.end_offset, str(error))
+                    await self._commits.report_losses(partition.identity, [loss])
+        folder += f"/{prefix}{self._node.random_name()}"
+        return await self._chains.begin_chain(url, folder, chunks, epoch, self._node.clock.wall_ms())
 
     @asynccontextmanager
     async def _slot(self, size_bytes: int) -> AsyncIterator[None]:
@@ -165,9 +211,28 @@ class Uploader:
                 raise
 
 
-def _ending_with(remote: RemoteLog, chains: tuple[ObjectChain, ...], partition: Partition) -> RemoteLog:
-    last_epoch = partition.log.epoch_at(chains[-1].end_offset - 1)
-    return replace(remote, chains=chains, last_epoch=last_epoch, leader_epoch=partition.leader_epoch)
+def compacted_offset(partition: Partition) -> int:
+    """Return the offset before which compaction may have removed records from the log; 0 if there are none."""
+    offset = max(partition.log.compacted_offset, partition.log.purged_offset)
+    return offset if offset > partition.local_start_offset else 0
+
+
+def has_erased_records(partition: Partition) -> bool:
+    """Return whether the objects may have records that compaction has removed from the log."""
+    return bool(partition.remote.chains) and compacted_offset(partition) > partition.remote.compacted_offset
+
+
+def _with_epochs(log: RemoteLog, partition: Partition) -> RemoteLog:
+    uploaded = (entry for entry in partition.log.leader_epochs() if entry[1] < log.end_offset)
+    epochs = LeaderEpochs(log.epochs).merged(uploaded).entries()[-EPOCHS_MAX:]
+    return replace(log, epochs=tuple(epochs), leader_epoch=partition.leader_epoch)
+
+
+def _without_losses(log: RemoteLog, offsets: range) -> RemoteLog:
+    parts = ((loss, part) for loss in log.losses for part in without(loss.offsets, [offsets]))
+    return replace(
+        log, losses=tuple(replace(loss, start_offset=part.start, end_offset=part.stop) for loss, part in parts)
+    )
 
 
 def _is_full(chunks: Sequence[Chunk]) -> bool:
@@ -190,6 +255,8 @@ def _read_chunk(
 ) -> Chunk:
     partition.leader_in(epoch)
     batches, end = partition.read(offsets.start, CHUNK_BYTES, end_offset=offsets.stop, reads=reads)
+    if not batches and offsets.stop <= partition.log.compacted_offset:
+        return Chunk.without_records(offsets, partition.log.append_times(offsets.start).last_ms)
     if not batches:
         raise BackupError(f"the batch at offset {offsets.start} of {partition.name} is not committed yet")
     aborted = [

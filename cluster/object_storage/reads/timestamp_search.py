@@ -1,11 +1,14 @@
 """Finds remote records by time. The manifests have the largest timestamp of each range (KAFKA-17552)."""
 
 import asyncio
+from functools import partial
+
+from msgspec.structs import replace
 
 from ottla.cluster.object_storage.chains.chain_store import ChainStore
 from ottla.cluster.object_storage.stores import time_limit
 from ottla.cluster.replication.partition import Partition
-from ottla.kraft.metadata.remote_log import ManifestEntry, RemoteLog
+from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, overlap
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.batch import iter_headers
 from ottla.storage.log_lookup import TimedBatch, TimestampedOffset
@@ -24,35 +27,36 @@ class TimestampSearch:
 
     async def offset_for_timestamp(self, partition: Partition, timestamp_ms: int | None) -> TimestampedOffset | None:
         """Search as `RemoteTier` describes."""
-        remote, offsets = partition.remote, range(partition.start_offset, partition.log.local_start_offset)
-        if remote.end_offset < offsets.stop:
+        remote, local_start = partition.remote, partition.log.local_start_offset
+        if remote.end_offset < local_start:
             raise ObjectStoreError(f"this node does not know all objects of {partition.name} yet: try again")
         async with time_limit(SEARCH_S, f"the search in {partition.name}"), self._slots:
-            wanted_ms = await self._largest(remote) if timestamp_ms is None else timestamp_ms
-
-            def may_match(entry: ManifestEntry) -> bool:
-                overlaps = offsets.start < entry.end_offset and entry.base_offset < offsets.stop
-                return overlaps and entry.max_timestamp >= wanted_ms
-
-            for chain in remote.chains:
-                async for entry in self._chains.walk(chain, may_match):
-                    chunk = await self._chains.read_chunk(chain, entry)
-                    if record := await run_steps_in_turn(_search(chunk.batches, wanted_ms, offsets), lambda: True):
+            chains = [
+                replace(chain, start_offset=part.start, end_offset=part.stop)
+                for offsets in remote.only_remote(local_start)
+                for chain in remote.chains
+                if (part := overlap(offsets, chain.offsets))
+            ]
+            wanted_ms = await self._largest(chains) if timestamp_ms is None else timestamp_ms
+            for chain in chains:
+                async for place in self._chains.walk(chain, lambda entry: entry.max_timestamp >= wanted_ms):
+                    search = _search((await self._chains.read_chunk(place)).batches, wanted_ms, place.offsets)
+                    if record := await run_steps_in_turn(search, lambda: True):
                         return record
         return None
 
-    async def _largest(self, remote: RemoteLog) -> int:
-        start, timestamps = remote.start_offset, [0]
+    async def _largest(self, chains: list[ObjectChain]) -> int:
+        timestamps = [0]
 
-        def spans_start(entry: ManifestEntry) -> bool:
-            if entry.base_offset >= start:
+        def is_partly_used(offsets: range, entry: ManifestEntry) -> bool:
+            is_used = offsets.start <= entry.base_offset and entry.end_offset <= offsets.stop
+            if is_used:
                 timestamps.append(entry.max_timestamp)
-            return entry.base_offset < start < entry.end_offset
+            return not is_used
 
-        for chain in remote.chains:
-            async for entry in self._chains.walk(chain, spans_start):
-                headers = iter_headers((await self._chains.read_chunk(chain, entry)).batches)
-                timestamps += (header.max_timestamp for _, header in headers if header.next_offset > start)
+        for chain in chains:
+            places = [place async for place in self._chains.walk(chain, partial(is_partly_used, chain.offsets))]
+            timestamps += [(await self._chains.read_chunk(place)).max_timestamp for place in places]
         return max(timestamps)
 
 

@@ -171,6 +171,7 @@ REQUIRED: Mapping[str, Requirement] = {
     "CreateRestorePoint": _ALTER_CLUSTER,
     "VerifyRestorePoint": _ALTER_CLUSTER,
     "Restore": _ALTER_CLUSTER,
+    "AcceptRemoteLoss": _ALTER_CLUSTER,
     "ElectLeaders": _ALTER_CLUSTER,
     "AlterPartitionReassignments": _ALTER_CLUSTER,
     "ListPartitionReassignments": _DESCRIBE_CLUSTER,

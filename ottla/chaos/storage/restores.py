@@ -56,26 +56,56 @@ class RestoreCheck:
         self._recorder = recorder
         self._rng = random.Random(f"{scenario.seed} restores")
         self._points: list[pb.RestorePoint] = []
+        self._listed: list[pb.RestorePoint] = []
         self._last_key = ""
 
     async def end_backups(self) -> None:
-        """Write the last restore point, and verify those that were written while clients were working."""
+        """Verify the restore points that were written while clients were working, and write an intact last one."""
         history = History(self._recorder.events)
         async with Admin(self._source.grpc) as admin:
             try:
                 await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=NO_MORE_BACKUPS)
-                self._last_key = (await admin.create_restore_point(LIMIT_S)).key
-                points = (await admin.restore_points()).restore_points
-                self._points = [point for point in points if point.time_ms > self._wall_ms(history.ready_at)]
-                for point in self._points:
-                    for problem in await admin.verify_restore_point(point.key):
-                        self._report(f"{point.key} is damaged: {problem}")
-            except ClientError as error:
-                self._report(f"the backup does not work after the faults: {error}")
+                self._last_key = (await self._repaired_point(admin)).key
+                self._listed = list((await admin.restore_points()).restore_points)
+                for point in self._listed:
+                    if point.time_ms > self._wall_ms(history.ready_at) and await self._is_intact(admin, point):
+                        self._points.append(point)
+            except (ClientError, TimeoutError) as error:
+                self._report(f"the backup does not work after the faults: {error!r}")
+
+    async def _repaired_point(self, admin: Admin) -> pb.RestorePoint:
+        """The store loses only uploads, so the disks must still have every record that it lacks."""
+        async with asyncio.timeout(LIMIT_S):
+            while True:
+                point = await admin.create_restore_point(LIMIT_S)
+                is_intact, status = await self._is_intact(admin, point), await admin.backup_status()
+                for loss in status.losses:
+                    self._report(f"a last copy was deleted: {loss.description}")
+                if status.losses or (is_intact and not point.incomplete_partitions and not status.problems):
+                    return point
+                if not is_intact and not status.problems and status.restore_point_ms == point.time_ms:
+                    self._report(f"the status shows no problem, although {point.key} is damaged")
+                await asyncio.sleep(1)
+
+    async def _is_intact(self, admin: Admin, point: pb.RestorePoint) -> bool:
+        problems = await admin.verify_restore_point(point.key)
+        for problem in () if self._source.cluster.stores.originals else problems:
+            self._report(f"{point.key} is damaged: {problem}")
+        return not problems
 
     async def check_restores(self) -> None:
         """Restore random restore points, in turn into one node and into three nodes with a fault."""
-        points = self._rng.sample(self._points, min(len(self._points), self._source.cluster.options.restores))
+        # A time selects the newest restore point that is not later, and clocks may have been wrong.
+        complete = [
+            point
+            for point in self._points
+            if not point.incomplete_partitions
+            and not any(
+                other.sequence >= point.sequence and other.time_ms <= point.time_ms and other != point
+                for other in self._listed
+            )
+        ]
+        points = self._rng.sample(complete, min(len(complete), self._source.cluster.options.restores))
         for number, point in enumerate(points, self._rng.randrange(2)):
             # A task has its own context, in which clients connect to the new cluster.
             await asyncio.get_running_loop().create_task(self._check_restore(point, 3 if number % 2 else 1))
@@ -107,7 +137,8 @@ class RestoreCheck:
             async with asyncio.TaskGroup() as tasks, Admin(target.grpc) as admin:
                 watchers = tasks.create_task(target.watch(recorder)), tasks.create_task(observer.run())
                 await wait_while(lambda: not all(map(target.has_joined, target.ids)), LIMIT_S, recorder)
-                await admin.restore(url, cluster_id=point.cluster_id, at_ms=point.time_ms)
+                reply = await admin.restore(url, cluster_id=point.cluster_id, at_ms=point.time_ms)
+                assert reply.restore_point.key == point.key, (reply, point)
                 await Nemesis(scenario, target, observer, recorder).inject_faults(plan_faults(scenario, seed))
                 problems += [problem async for problem in self._problems(target.grpc, point)]
                 for task in watchers:

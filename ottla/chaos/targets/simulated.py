@@ -153,6 +153,8 @@ class SimulatedTarget:
         async with asyncio.TaskGroup() as tasks:
             if self.cluster.options.flaky_store:
                 tasks.create_task(self.cluster.stores.misbehave())
+            if self.cluster.options.damaging_store:
+                tasks.create_task(self.cluster.stores.damage_uploads())
             while self.cluster.options.cold_reads:
                 await asyncio.sleep(rng.uniform(0, 2))
                 rng.choice(self.cluster.nodes).disk.evict(rng.choice(COLD_READ_S))

@@ -61,7 +61,8 @@ def show_status(
 ) -> None:
     """Show the last restore point, what is left of a restore, and what fails.
 
-    Exit code 1 if the cluster has no object store, a restore point is overdue, or a node reports a problem.
+    Exit code 1 if the cluster has no object store, a restore point is overdue or partial, objects are lost, or a node
+    reports a problem.
     """
     status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
     if wait:
@@ -80,7 +81,7 @@ def show_status(
 def _status_lines(status: pb.DescribeBackupResponse) -> Iterator[str]:
     if status.enabled:
         last = output.exact_time(status.restore_point_ms) if status.restore_point_ms else "none yet"
-        yield f"Object store: {status.url or 'hidden, like its problems, without ALTER on the cluster'}"
+        yield f"Object store: {status.url or 'hidden without ALTER on the cluster'}"
         yield f"Last restore point: {last} (one every {status.interval_ms / 1000:g} s)"
         yield f"Uploaded records: {human(status.remote_bytes)}"
     if status.downloading_partitions:
@@ -101,15 +102,20 @@ def list_(
     url: Source = "",
     at_ms: At = None,
     cluster_id: ClusterId = "",
+    topic: Annotated[
+        str, typer.Option(metavar="NAME", help="List the topics that had this name, each with its last restore point.")
+    ] = "",
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
     """List the restore points in an object store, oldest first. They share most of their records."""
     reply = common.ask(
-        with_admin(bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms))
+        with_admin(bootstrap, lambda admin: admin.restore_points(url, cluster_id=cluster_id, at_ms=at_ms, topic=topic))
     )
     if json:
         common.print_json([output.point_json(point) for point in reply.restore_points])
+    elif topic:
+        output.print_topics(reply.restore_points)
     else:
         rows = [
             (
@@ -118,10 +124,11 @@ def list_(
                 point.topics,
                 point.partitions,
                 human(point.size_bytes),
+                "partial" if point.incomplete_partitions else "complete",
             )
             for point in reply.restore_points
         ]
-        common.print_lines(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE"], rows)
+        common.print_lines(["TIME", "CLUSTER", "TOPICS", "PARTITIONS", "SIZE", "STATE"], rows)
     if reply.omitted:
         echo(f"ottla: {reply.omitted} older restore points are not shown: use --at", err=True)
 
@@ -132,11 +139,51 @@ def create(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Write a restore point now, for example before a risky change."""
+    """Write a restore point now, for example before a risky change. Exit code 1 if it is partial."""
     timeout_s = common.duration_s(timeout)
     with common.waiting("uploading"):
         point = common.run(with_admin(bootstrap, lambda admin: admin.create_restore_point(timeout_s)))
     common.report(json, output.point_json(point), f"created {output.point_text(point)}")
+    if point.incomplete_partitions:
+        _fail_for(["`ottla backup status` names the partitions that are missing or older in it"])
+
+
+@app.command()
+def accept_loss(
+    topic: Annotated[str, typer.Option(metavar="NAME", help="Only the losses of this topic.")] = "",
+    yes: Annotated[bool, typer.Option("--yes", help="Do not ask for confirmation.")] = False,
+    bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
+    json: common.Json = False,
+) -> None:
+    """Show the records that are lost in the object store and on no disk, and give them up after a confirmation.
+
+    Consumers, restores and copies then skip their offsets. Check first that the store is mounted and complete: a loss
+    ends by itself when its objects are back, but not after it was accepted.
+    """
+    status = common.ask(with_admin(bootstrap, lambda admin: admin.backup_status()))
+    if status.loss_count and not status.losses:
+        common.fail("to see and accept losses, a client needs ALTER on the cluster")
+    losses = [loss for loss in status.losses if topic in ("", loss.topic)]
+    for loss in losses:
+        offsets = f"offsets {loss.first_offset} to {loss.last_offset}"
+        unknown = "all records that only the store has; new records may get their offsets"
+        echo(
+            as_line(f"{loss.topic}-{loss.partition}: {offsets if loss.HasField('first_offset') else unknown}"), err=True
+        )
+    if losses and not yes and not typer.confirm("Give up these records for good?", err=True):
+        raise typer.Exit(1)
+
+    async def work(admin: "Admin") -> None:
+        for loss in losses:
+            await admin.accept_remote_loss(loss)
+
+    common.run(with_admin(bootstrap, work))
+    accepted = f"accepted {len(losses)} loss{'es' * (len(losses) != 1)}"
+    common.report(
+        json, [output.loss_json(loss) for loss in losses], accepted if losses else "there is no loss to accept"
+    )
+    if more := status.loss_count - len(status.losses):
+        _fail_for([f"{more} more losses were not shown: run this again"])
 
 
 @app.command()

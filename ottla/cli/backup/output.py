@@ -2,6 +2,7 @@
 
 import asyncio
 import sys
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
@@ -25,8 +26,9 @@ def exact_time(time_ms: int) -> str:
 
 def point_text(point: pb.RestorePoint) -> str:
     """Describe a restore point within a sentence."""
+    kind = "partial restore point" if point.incomplete_partitions else "restore point"
     return (
-        f"restore point {exact_time(point.time_ms)} ({point.topics} topic{'s' * (point.topics != 1)}, "
+        f"{kind} {exact_time(point.time_ms)} ({point.topics} topic{'s' * (point.topics != 1)}, "
         f"{point.partitions} partition{'s' * (point.partitions != 1)}, {human(point.size_bytes)})"
     )
 
@@ -41,7 +43,20 @@ def point_json(point: pb.RestorePoint) -> dict[str, Any]:
 def status_json(status: pb.DescribeBackupResponse) -> dict[str, Any]:
     """Return the state of the backup for --json."""
     fields = {name: getattr(status, name) for name in status.DESCRIPTOR.fields_by_name}
-    return fields | {"sources": list(status.sources), "problems": list(status.problems)}
+    losses = [loss_json(loss) for loss in status.losses]
+    return fields | {"sources": list(status.sources), "problems": list(status.problems), "losses": losses}
+
+
+def loss_json(loss: pb.RemoteLoss) -> dict[str, Any]:
+    """Return a loss for --json."""
+    fields = {name: getattr(loss, name) for name in loss.DESCRIPTOR.fields_by_name}
+    return fields if loss.HasField("first_offset") else fields | {"first_offset": None, "last_offset": None}
+
+
+def print_topics(points: Sequence[pb.RestorePoint]) -> None:
+    """Show the topics that had one name."""
+    rows = [(point.topic_id, exact_time(point.time_ms), human(point.size_bytes)) for point in points]
+    common.print_lines(["TOPIC ID", "LAST RESTORE POINT", "SIZE"], rows)
 
 
 def dependence_text(status: pb.DescribeBackupResponse) -> str:

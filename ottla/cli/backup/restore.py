@@ -1,6 +1,7 @@
 """`ottla restore`: fills an empty cluster from a backup, or brings one topic back."""
 
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -14,8 +15,17 @@ from ottla.errors import ErrorCode
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin
+    from ottla.v1.admin_pb2 import RestorePoint
 
 PROGRESS_HINT = "`ottla backup status --wait` shows its progress"
+Partial = Annotated[
+    bool | None,
+    typer.Option(
+        "--partial/--complete",
+        help="If the newest restore point is partial: take it, or the newest complete one.",
+        show_default=False,
+    ),
+]
 
 
 def restore(
@@ -26,6 +36,8 @@ def restore(
         str | None, typer.Option(metavar="NAME", help="Only this topic, from the newest restore point that has it.")
     ] = None,
     new_name: Annotated[str, typer.Option("--as", metavar="NAME", help="Another name for the restored topic.")] = "",
+    topic_id: Annotated[str, typer.Option(metavar="ID", help="Chooses one of several topics that had that name.")] = "",
+    partial: Partial = None,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Check and describe the restore, but change nothing.")
     ] = False,
@@ -40,14 +52,24 @@ def restore(
 
     Examples: ottla restore --from s3://backups/prod; ottla restore --topic orders --as orders-old --at 2026-11-23T12:00
     """
-    if not topic and (new_name or topic is not None):
+    if not topic and (new_name or topic_id or topic is not None):
         raise typer.BadParameter("give the name of the topic to restore", param_hint="--topic")
+
+    if topic and not topic_id and at_ms is None and not json and sys.stdin.isatty():
+        topic_id = _ask_for_topic(bootstrap, url, cluster_id, topic)
 
     async def work(admin: "Admin") -> None:
         try:
             with common.waiting("reading the restore point"):
                 reply = await admin.restore(
-                    url, cluster_id=cluster_id, at_ms=at_ms, topic=topic or "", new_name=new_name, validate_only=dry_run
+                    url,
+                    cluster_id=cluster_id,
+                    at_ms=at_ms,
+                    topic=topic or "",
+                    new_name=new_name,
+                    validate_only=dry_run,
+                    topic_id=topic_id,
+                    partial=partial,
                 )
         except BrokerError as error:
             if topic and error.code == ErrorCode.TOPIC_ALREADY_EXISTS:
@@ -72,6 +94,25 @@ def restore(
         common.report(json, facts | {"status": output.status_json(status)}, *lines)
 
     common.run(with_admin(bootstrap, work))
+
+
+def _ask_for_topic(bootstrap: str, url: str, cluster_id: str, topic: str) -> str:
+    """Return the id of the topic to restore, or "" if there is no choice."""
+
+    async def work(admin: "Admin") -> "Sequence[RestorePoint]":
+        source_id = cluster_id or ("" if url else (await admin.describe_cluster()).cluster_id)
+        return (await admin.restore_points(url, cluster_id=source_id, topic=topic)).restore_points
+
+    with common.waiting("reading the restore points"):
+        points = common.run(with_admin(bootstrap, work))
+    if len(points) < 2 or len({point.cluster_id for point in points}) > 1:
+        return ""
+    echo(f"Several topics had the name {topic}, the earliest first:")
+    for number, point in enumerate(points, 1):
+        echo(f"{number}: last in {output.point_text(point)}")
+    while not 1 <= (number := int(typer.prompt("Which one should be restored", type=int))) <= len(points):
+        echo(f"Give a number from 1 to {len(points)}.", err=True)
+    return points[number - 1].topic_id
 
 
 def _consequences(time: str, *, is_topic: bool) -> Iterator[str]:

@@ -48,6 +48,7 @@ class Admin:
     start_scrub = blocking(AsyncAdmin.start_scrub)
     scrub_progress = blocking(AsyncAdmin.scrub_progress)
     accept_loss = blocking(AsyncAdmin.accept_loss)
+    accept_remote_loss = blocking(AsyncAdmin.accept_remote_loss)
     unregister_broker = blocking(AsyncAdmin.unregister_broker)
     describe_quorum = blocking(AsyncAdmin.describe_quorum)
     add_voter = blocking(AsyncAdmin.add_voter)

@@ -10,6 +10,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.lab.invariants.backups import BackupInvariants
 from ottla.lab.invariants.compaction import CompactionInvariant
 from ottla.lab.invariants.groups import ClassicGroupInvariant, OffsetInvariant, OffsetReplayInvariant, check_groups
 from ottla.lab.invariants.leases import lease_problems
@@ -41,6 +42,7 @@ class InvariantWatch:
         self._replicas = ReplicaInvariants(cluster, damaged, damaged_replicas)
         self._compaction = CompactionInvariant(self._replicas)
         self._raft = RaftInvariants()
+        self._backups = BackupInvariants(cluster)
         self._classic_groups = ClassicGroupInvariant()
         self._offset_replay = OffsetReplayInvariant()
         self._transactions = TransactionInvariants()
@@ -146,6 +148,7 @@ class InvariantWatch:
     def _sweep(self) -> None:
         if self._violation is not None:
             raise self._violation
+        self._backups.check_backups()
         for broker in self._cluster.brokers():
             self._check_cluster_id(broker)
         self._raft_leaders.check_leaders(self._cluster.brokers(), self._replicas.never_damaged_brokers())

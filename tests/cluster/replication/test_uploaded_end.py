@@ -1,27 +1,25 @@
-"""When a new leader discards its log because it differs from the uploaded records."""
+"""Where a new leader's log differs from the uploaded records."""
 
-import random
-from uuid import UUID
+from itertools import accumulate
 
-import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from ottla.cluster.replication.partition import Partition, TopicIdPartition
-from ottla.cluster.replication.uploaded_end import skip_uploaded_offsets
-from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.remote_log import ManifestEntry, ObjectChain, RemoteLog
-from ottla.lab.disk import SimDisk
-from ottla.records.record import BatchBuilder
-from ottla.storage.log_config import LogConfig
-from ottla.storage.partition_log import PartitionLog
+from ottla.cluster.replication.uploaded_end import first_difference
+
+STEPS = st.lists(st.integers(0, 2), min_size=1, max_size=12)
 
 
-@pytest.mark.parametrize(("last_epoch", "offsets"), [(1, (0, 3)), (2, (2, 2)), (-1, (0, 3))])
-def test_only_a_known_other_epoch_discards_the_log(last_epoch: int, offsets: tuple[int, int]) -> None:
-    log, builder = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig()), BatchBuilder()
-    builder.append(1, None, b"v")
-    for batch in [builder.build()] * 3:
-        log.append_as_leader(batch, 1, 1)
-    partition, entry = Partition(TopicIdPartition(UUID(int=1), 0), "t", log, 1), ManifestEntry("", 0, 2, 0, 0, 0, 0, 2)
-    partition.remote = RemoteLog(chains=(ObjectChain("", "", entry, entry, 1, 0),), last_epoch=last_epoch)
-    skip_uploaded_offsets(partition, PartitionRegistration(replicas=(1,), isr=(1,), leader_epoch=3, unclean_epoch=3), 1)
-    assert (log.local_start_offset, log.log_end_offset) == offsets
+def starts(epochs: list[int], first_offset: int) -> list[tuple[int, int]]:
+    """Return the history of a log that has one epoch for each offset, and has forgotten those before an offset."""
+    return [(epoch, max(epochs.index(epoch), first_offset)) for epoch in sorted(set(epochs[first_offset:]))]
+
+
+@given(STEPS, STEPS, st.integers(0, 12), st.integers(0, 12))
+def test_only_known_epochs_that_differ_make_a_leader_give_up_records(
+    our_steps: list[int], their_steps: list[int], our_start: int, their_start: int
+) -> None:
+    ours, theirs = list(accumulate(our_steps)), list(accumulate(their_steps))
+    offsets = range(our_start, min(len(ours), len(theirs)))
+    expected = next((offset for offset in offsets if offset >= their_start and ours[offset] != theirs[offset]), None)
+    assert first_difference(starts(ours, our_start), starts(theirs, their_start), offsets) == expected

@@ -55,7 +55,10 @@ def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
     assert "ottla_backup_interval_seconds 300" in get(cluster, "/metrics")
     assert json.loads(get(cluster, "/api/v1/overview"))["restore_point_age_ms"] is not None
     assert "Group offsets are not restored" in follow("Restore a topic")
-    assert "`ottla backup status --wait`" in ottla("restore --topic orders").err
+    assert ottla("backup create").code == 0
+    assert "choose one with --topic-id" in ottla("restore --topic orders").err
+    deleted, _present = ottla("backup list --topic orders --json").facts
+    assert "`ottla backup status --wait`" in ottla(f"restore --topic orders --topic-id {deleted['topic_id']}").err
     assert ottla("backup status --wait --json").facts["downloading_partitions"] == 0
     assert ottla("restore --topic", "").code == 2
     for point in ottla("backup list --json").facts:
@@ -83,6 +86,28 @@ def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
     verified = ottla("backup verify")
     assert verified.code == 1
     assert last.name in verified.err
+    until(lambda: "`ottla backup accept-loss`" in ottla("cluster check").err)
+    assert ottla("backup status").code == ottla("backup accept-loss", stdin="n\n").code == 1
+    (command,) = blocks("docs/backup.md", "Effects and failures", "sh")
+    assert shell(cluster, f"echo y | {command}").strip() == "accepted 1 loss"
+    assert [
+        ottla(command).code for command in ("backup create", "backup verify", "backup status", "cluster check")
+    ] == [0] * 4
+
+
+def test_a_partial_restore_point_needs_a_choice(cluster: LocalCluster, ottla: Ottla) -> None:
+    shell(
+        cluster,
+        "ottla local up --backup; ottla topics create orders --replica-assignment 3; seq 3 | ottla produce orders",
+    )
+    shell(cluster, "ottla backup create; ottla local kill 3")
+    created = ottla("backup create")
+    assert (created.code, "created partial restore point" in created.out) == (1, True)
+    assert "older in it: orders-0" in ottla("backup status").err
+    assert "Add --partial for it, or --complete" in ottla("restore --topic orders --as copy").err
+    for choice in ("partial", "complete"):
+        said = ottla(f"restore --topic orders --as {choice} --{choice} --dry-run")
+        assert (said.code, "parts of transactions" in said.out) == (0, choice == "partial")
 
 
 def test_a_node_without_a_store_does_not_import_its_code(cluster: LocalCluster, ottla: Ottla) -> None:

@@ -42,10 +42,11 @@ KINDS: list[Any] = [
 ids = st.integers(0, 2**31 - 1)
 sets = st.lists(ids, unique=True, max_size=4).map(tuple)
 entries = st.builds(ManifestEntry, st.text(max_size=9), *[st.integers(-1, 2**62)] * 7)
-chains = st.builds(ObjectChain, st.text(max_size=9), st.text(max_size=9), entries, entries, ids, ids)
+chains = st.builds(ObjectChain, st.text(max_size=9), st.text(max_size=9), ids, ids, entries, entries, ids)
 VALUES = {
     RemoteLog: st.builds(RemoteLog, start_offset=ids, chains=st.lists(chains, max_size=2).map(tuple)),
     tuple[str, ...]: st.lists(st.text(max_size=9), max_size=2).map(tuple),
+    tuple[tuple[str, int, int], ...]: st.lists(st.tuples(st.text(max_size=9), ids, ids), max_size=2).map(tuple),
     int: st.integers(-1, 2**62),
     str: st.text(max_size=20),
     bool: st.booleans(),

@@ -64,9 +64,14 @@ COMMANDS = {
     ),
     "ottla acls list": Recommended("ottla acls list"),
     # Backups.
+    "ottla backup list": Recommended("ottla backup list"),
+    "ottla backup verify": Recommended("ottla backup verify"),
     "ottla backup status": Recommended("ottla backup status"),
     "ottla backup status --wait": Recommended(
         "ottla backup status --wait", "tests/integration/object_storage/test_pages.py::test_backup_page"
+    ),
+    "ottla backup accept-loss": Recommended(
+        "ottla backup accept-loss", "tests/integration/object_storage/test_pages.py::test_tiered_storage_page"
     ),
     # Transactions.
     "ottla transactions list": Recommended("ottla transactions list", TRANSACTIONS),

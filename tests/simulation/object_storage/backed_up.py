@@ -74,7 +74,11 @@ class BackedUpCluster(TransactionCluster):
         """Write one batch, and return its offset. None is a tombstone."""
         builder = BatchBuilder()
         for value in values:
-            builder.append(at_ms or self.wall_ms(), key.encode(), None if value is None else str(value).encode())
+            builder.append(
+                at_ms or self.wall_ms() + min(node.clock_off_ms for node in self.nodes),
+                key.encode(),
+                None if value is None else str(value).encode(),
+            )
         batch = builder.build()
         return await retried(lambda: self.append(batch, topic, number))
 
@@ -152,6 +156,49 @@ class BackedUpCluster(TransactionCluster):
             _, damaged, position = await verify(url, point.key, position)
             problems += damaged
         return problems
+
+    async def problems(self) -> list[str]:
+        """Return what `ottla backup status` prints as errors."""
+        storage = self.broker.object_storage
+        status = await storage.status()
+        return [*map(str, status.losses), *status.problems, *await storage.problems()]
+
+    async def until_problem(self, text: str) -> None:
+        async with asyncio.timeout(LIMIT_S):
+            while text not in "".join(await self.problems()):  # noqa: ASYNC110
+                await asyncio.sleep(0.1)
+
+    async def until_healthy(self) -> None:
+        deadline_s = asyncio.get_running_loop().time() + LIMIT_S
+        while problems := await self.problems():
+            assert asyncio.get_running_loop().time() < deadline_s, problems
+            await asyncio.sleep(0.1)
+
+    async def accept_losses(self) -> list[range | None]:
+        """Do what `ottla backup accept-loss --yes` does, once there is a loss to accept."""
+        await self.until_problem("accept-loss")
+        storage = self.broker.object_storage
+        losses = [loss for loss in (await storage.status()).losses if loss.needs_operator]
+        offsets = [loss.loss.offsets if loss.loss else None for loss in losses]
+        for loss, accepted in zip(losses, offsets, strict=True):
+            await storage.accept_loss(loss.identity, accepted)
+        return offsets
+
+    def lose_object(self, index: int, *, only_a_bit: bool = False) -> range:
+        """Remove or damage one of `objects`, and return its offsets."""
+        name = ObjectName.parse(key := self.objects()[index])
+        assert name is not None
+        data, modified_ms = self.stores.objects.pop(key)
+        if only_a_bit:
+            at = name.manifest_bytes + 20
+            self.stores.objects[key] = data[:at] + bytes([data[at] ^ 1]) + data[at + 1 :], modified_ms
+        return range(name.base_offset, name.end_offset)
+
+    async def restart_all(self) -> None:
+        """Cut the power of all nodes, which also empties their caches."""
+        await self.cut_power(*self.ids)
+        await self.start(*self.ids)
+        await self.offset_of(OffsetQuery.LATEST)
 
     def objects(self) -> list[str]:
         """Return the objects with this cluster's records, by offset."""

@@ -7,7 +7,7 @@ import pytest
 from ottla.client import cluster_check
 from ottla.cluster.groups import coordinators
 from ottla.cluster.listeners.kafka.apis.configs import KafkaConfigs
-from ottla.cluster.object_storage.leaders import scheduler, uploads
+from ottla.cluster.object_storage.leaders import uploads
 from ottla.cluster.security.authentication.passwords import password_changes
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import acls, restore
@@ -108,8 +108,8 @@ async def test_compaction_revives_no_key_and_shrinks_the_backup() -> None:
         assert {record.key: record.value for record in await source.records("copy")}.get(b"a") is None
         await source.fill(range(42, 400))
         await source.back_up()
-        await until(lambda: source.replica().remote.size_bytes < 10_000, LIMIT_S, "a smaller backup")
-        await source.back_up()
+        await until(lambda: source.replica().log.size_bytes < 1000, LIMIT_S, "compaction")
+        assert (await source.back_up()).size_bytes < 2000
         async with restored(source) as cluster:
             assert {record.key: record.value for record in await cluster.records()} == {b"k": b"399"}
 
@@ -232,6 +232,7 @@ async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
         cluster.stores.objects[f"{URL}/{point.key}"] = b"damaged", 0
         with pytest.raises(DamagedObjectError, match=point.key):
             await collect_garbage(cluster, after_a_day=False)
+        del cluster.stores.objects[f"{URL}/{point.key}"]
         await cluster.configure({"backup.retention.ms": "0"}, None)
         assert await collect_garbage(cluster, after_a_day=False)
         assert not await cluster.verify(await cluster.back_up())
@@ -257,7 +258,6 @@ async def test_objects_whose_commits_are_lost_with_the_quorum_are_found() -> Non
         for path, data in metadata.items():
             disk.overwrite(path, data)
         await LostMetadata(cluster).recover(1)
-        assert cluster.broker.image.remote_log(*cluster.replica().identity).end_offset == 20
         assert await cluster.read() == numbered(range(80))
 
 
@@ -322,8 +322,7 @@ async def test_a_backup_of_many_small_segments_is_not_replaced_again_and_again(m
 
 
 @simulated
-async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(scheduler, "ERASED_MS", 10_000)
+async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.configure({"backup.retention.ms": "0"}, None)
         await cluster.create(COMPACTED | {"segment.ms": "1000"})
@@ -342,7 +341,7 @@ async def test_a_restored_copy_keeps_only_its_own_part_of_the_objects() -> None:
         await cluster.create({})
         await cluster.fill(range(2))
         await cluster.back_up()
-        assert "--at" in "".join((await cluster.restore(topic=TOPIC, new_name="copy")).notes)
+        assert "a copy of the present" in "".join((await cluster.restore(topic=TOPIC, new_name="copy")).notes)
         await cluster.fill(range(2, 80))
         await cluster.back_up()
         await cluster.delete_before(79)

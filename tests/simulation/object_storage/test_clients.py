@@ -20,6 +20,7 @@ from ottla.cluster.listeners.grpc import backups
 from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.object_storage.backups import verification
+from ottla.cluster.object_storage.chains import chain_store
 from ottla.cluster.replication.next_record import find_next_record
 from ottla.cluster.security.audit.events import AuditEvent
 from ottla.cluster.settings.node_config import load
@@ -139,10 +140,11 @@ async def test_a_group_behind_the_local_log_has_a_lag_in_seconds() -> None:
 @simulated
 async def test_restore_points_are_listed_and_verified_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verification, "PART_S", 0)
+    monkeypatch.setattr(chain_store, "WINDOW_CHUNKS", 2)
     monkeypatch.setattr(backups, "ENTRIES_MAX", 1)
     async with with_remote_records() as (cluster, admin):
         first, second = await admin.create_restore_point(), await admin.create_restore_point()
-        cluster.stores.objects[f"{URL}/restore-points/forged/{'9' * 20}-1-1-1-{'0' * 16}"] = b"", 0
+        cluster.stores.objects[f"{URL}/restore-points/forged/1-{'9' * 20}-1-1-1-0-{'0' * 16}"] = b"", 0
         listed = await admin.restore_points()
         assert (list(listed.restore_points), listed.omitted) == ([second], 2)
         assert list((await admin.restore_points(at_ms=first.time_ms)).restore_points) == [first]
@@ -203,12 +205,13 @@ async def test_a_backup_that_never_worked_is_overdue_and_its_details_need_a_righ
             await node.set_acls(acls)
             status, logs = await admin.backup_status(), str(await admin.log_dir(1))
             assert status.overdue
+            assert status.problems
             assert "cannot upload" in logs
             record = RemoteLogRecord(
                 topic_id=node.broker.image.topics_by_name["orders"].topic_id, partition=0, log=RemoteLog()
             )
             text = RecordTexts(node.broker.image, node.broker.authorizer, ANYBODY).describe_record(record)
-            assert {URL in str(status), bool(status.problems), URL in logs, text != HIDDEN} == {acls is EVERYTHING}
+            assert {URL in str(status), URL in logs, text != HIDDEN} == {acls is EVERYTHING}
 
 
 @simulated

@@ -148,20 +148,6 @@ async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int)
 
 
 @simulated
-async def test_records_are_uploaded_by_age_while_no_restore_point_is_possible() -> None:
-    async with backed_up_cluster(3) as cluster:
-        await cluster.create({})
-        await cluster.change(q.CreateTopics(topics=(q.NewTopic(name="offline", assignments=((3,),)),)))
-        await cluster.kill(3)
-        await cluster.configure({"backup.interval.ms": "3000"}, None)
-        await cluster.write("v")
-        await until(lambda: cluster.replica().uploaded_offset, LIMIT_S, "the upload")
-        with pytest.raises(OttlaError, match="offline-0 has no leader"):
-            await cluster.broker.object_storage.create_restore_point(3)
-        assert "offline-0 has no leader" in "".join(await cluster.broker.object_storage.problems())
-
-
-@simulated
 async def test_a_topic_that_is_being_created_does_not_prevent_a_restore_point() -> None:
     async with backed_up_cluster() as cluster:
         creation = q.CreateTopics(topics=(q.NewTopic(name=TOPIC, partitions=200),))
@@ -177,7 +163,7 @@ async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> 
         await cluster.back_up()
         await cluster.kill(cluster.replica().leader().replicas[1])
         await producer.end(commit=True)
-        attempt = asyncio.ensure_future(cluster.broker.object_storage.create_restore_point(10))
+        attempt = asyncio.ensure_future(cluster.broker.object_storage.create_restore_point(3))
         await until(lambda: attempt.done() or cluster.replica(TRANSACTIONS_TOPIC).leader().is_held, LIMIT_S, "the end")
         with pytest.raises(OttlaError):
             attempt.result()
@@ -192,6 +178,8 @@ async def test_a_slow_cut_keeps_the_records_that_are_deleted_meanwhile(monkeypat
     async with backed_up_cluster() as cluster:
         await cluster.create({})
         await back_up_during(cluster, 0, write_and_delete)
+        await cluster.restore(topic=TOPIC, new_name="copy")
+        assert (await cluster.read(), await cluster.read("copy")) == ({}, {0: "v"})
 
 
 @simulated

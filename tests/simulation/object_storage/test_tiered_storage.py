@@ -40,12 +40,6 @@ async def tier(cluster: BackedUpCluster, count: int = 60) -> None:
     await cluster.until_remote(count)
 
 
-async def restart(cluster: BackedUpCluster) -> None:
-    await cluster.cut_power(*cluster.ids)
-    await cluster.start(*cluster.ids)
-    await cluster.offset_of(OffsetQuery.LATEST)
-
-
 async def until_obstacle(cluster: BackedUpCluster, text: str) -> None:
     await until(lambda: text in cluster.leader(TOPIC).object_storage.obstacle(cluster.replica()), LIMIT_S, text)
 
@@ -56,7 +50,7 @@ async def test_both_start_offsets_survive_a_restart() -> None:
     async with backed_up_cluster() as cluster:
         await tier(cluster, 200)
         await cluster.delete_before(7)
-        await restart(cluster)
+        await cluster.restart_all()
         queries = OffsetQuery.EARLIEST, OffsetQuery.EARLIEST_LOCAL, OffsetQuery.LATEST_TIERED
         assert [await cluster.offset_of(query) for query in queries] == [7, 200, 199]
         assert await cluster.read() == numbered(range(7, 200))
@@ -191,7 +185,7 @@ async def test_an_outage_frees_no_disk_and_is_retriable() -> None:
 
 
 @simulated
-async def test_remote_records_stay_readable_when_tiering_and_the_store_are_turned_off() -> None:
+async def test_remote_records_stay_readable_when_tiering_is_turned_off_and_keep_their_store() -> None:
     """redpanda#14479."""
     async with backed_up_cluster() as cluster:
         await tier(cluster, 20)
@@ -199,11 +193,15 @@ async def test_remote_records_stay_readable_when_tiering_and_the_store_are_turne
         await cluster.fill(range(20, 40))
         await cluster.back_up()
         await asyncio.sleep(SEVERAL_CHECKS_S)
-        await cluster.configure({"remote.storage.url": ""}, None)
-        await restart(cluster)
-        await until_obstacle(cluster, "remote.storage.url is not set")
+        with pytest.raises(InvalidConfigError, match="t-0 before offset 20 are only in the object store"):
+            await cluster.configure({"remote.storage.url": ""}, None)
+        await cluster.restart_all()
         assert cluster.replica().log.local_start_offset == 20
         assert await cluster.read() == numbered(range(40))
+        await cluster.delete_before(20)
+        await cluster.configure({"remote.storage.url": ""}, None)
+        await until(lambda: not cluster.replica().remote.chains, LIMIT_S, "the end of the backup")
+        assert await cluster.read() == numbered(range(20, 40))
 
 
 @simulated
@@ -236,7 +234,7 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
                 fault
             ]
             cluster.stores.objects[key] = data, modified_ms
-        await restart(cluster)
+        await cluster.restart_all()
         await cluster.fill(range(100, 120))
         await cluster.until_remote(120)
         name, errors = ObjectName.parse(key), {}
@@ -248,7 +246,7 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
                 errors[offset] = str(error)
         assert errors or fault == "first byte"
         assert all(name.base_offset <= offset < name.end_offset and key in text for offset, text in errors.items())
-        assert [key in problem for problem in await cluster.verify(point)] == [True]
+        assert [key in problem for problem in await cluster.verify(point)] == [True] * bool(errors)
 
 
 @simulated
@@ -259,7 +257,7 @@ async def test_a_damaged_log_is_not_uploaded() -> None:
         await cluster.create(TIERED)
         await cluster.fill(range(40))
         await cluster.replica().log.checkpoint()
-        await restart(cluster)
+        await cluster.restart_all()
         cluster.node(1).disk.flip_bit(cluster.replica().log.segments[0].path, 70)
         cluster.stores.is_down = False
         await until_obstacle(cluster, "damaged")
@@ -334,7 +332,7 @@ async def test_a_chunk_knows_the_aborted_transactions_that_end_in_later_objects(
         await producer.end(commit=True)
         await cluster.until_remote(44)
         assert await cluster.read() == numbered(range(1, 41)) | {42: "committed"}
-        await restart(cluster)
+        await cluster.restart_all()
         for key in [key for key in cluster.objects() if "/0-" not in key]:
             del cluster.stores.objects[key]
         fetched = await cluster.fetch_once(0, isolation=Isolation.READ_STABLE)
@@ -385,13 +383,15 @@ async def test_an_unclean_leader_uses_no_uploaded_offset_again(configs: dict[str
         await cluster.start(*others)
         offset = await cluster.write("new")
         cluster.stores.is_down = False
-        if configs is COMPACTED and uncommitted:
-            assert offset >= 40
-            await cluster.back_up()
-            await cluster.restore(topic=TOPIC, new_name="copy")
-            assert (await cluster.read("copy")).items() >= {1: "1", offset: "new"}.items()
-        else:
-            assert await cluster.read() == numbered(range(40)) | {40: "new"}
+        await cluster.back_up()
+        await cluster.restore(topic=TOPIC, new_name="copy")
+        for topic in (TOPIC, "copy"):
+            records = await cluster.read(topic)
+            assert records.items() <= (numbered(range(40)) | {40: "new"}).items()
+            assert (offset, records.keys() >= ({1, 40} if configs is COMPACTED else set(range(41)))) == (40, True)
+        assert [stray.end_offset for stray in await cluster.leader(TOPIC).replicas.stray_logs.all()] == [52][
+            :uncommitted
+        ]
 
 
 @simulated
@@ -443,7 +443,7 @@ async def test_idle_partitions_cause_no_requests() -> None:
             await asyncio.gather(*(cluster.fill(range(2), number=number) for number in range(partitions)))
             await asyncio.gather(*(cluster.until_remote(2, number) for number in range(partitions)))
             await cluster.back_up()
-            await restart(cluster)
+            await cluster.restart_all()
             cluster.stores.requests.clear()
             await asyncio.sleep(SEVERAL_CHECKS_S)
             await cluster.back_up()

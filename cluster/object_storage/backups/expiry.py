@@ -1,0 +1,45 @@
+"""Decides which restore points and objects are deleted. Pure."""
+
+from collections.abc import Sequence
+from math import inf
+from uuid import UUID
+
+from ottla.cluster.object_storage.keys import ObjectName, RestorePoint
+from ottla.kraft.metadata.remote_log import RemoteLog
+
+
+def expired_points(
+    points: Sequence[RestorePoint], now_ms: int, retention_ms: int, interval_ms: int
+) -> list[RestorePoint]:
+    """Return the restore points of one cluster that may be deleted. points: oldest first.
+
+    A clock alone deletes none: as many as fit into the retention always stay, and so does the newest complete one.
+    """
+    complete = [point for point in points if not point.incomplete_partitions]
+    surplus = points[: -max(retention_ms // interval_ms, 1)]
+    # A time that is far ahead was wrong, and would keep its records for as long.
+    return [point for point in surplus if abs(now_ms - point.time_ms) > retention_ms and point not in complete[-1:]]
+
+
+class UsedOffsets:
+    """The offsets for which remote logs use each folder. A restored topic shares the folder of its original.
+
+    They have no end for the topic that uploads there. So objects whose commits were lost in a recovery of the quorum
+    stay, and so does the last upload of a deposed leader.
+    """
+
+    def __init__(self) -> None:
+        self._by_folder: dict[str, dict[UUID, tuple[int, float]]] = {}
+
+    def add_log(self, topic_id: UUID, log: RemoteLog) -> None:
+        """Note that a topic or a restore point needs a log."""
+        # The URL is not compared, because two URLs may lead to one store.
+        for chain in log.chains:
+            used = self._by_folder.setdefault(chain.folder, {})
+            start, end = used.get(topic_id) or (log.start_offset, inf if f"/{topic_id}/" in chain.folder else 0)
+            used[topic_id] = min(start, log.start_offset), max(end, chain.root.end_offset)
+
+    def is_needed(self, key: str) -> bool:
+        """Return whether an object may have records or manifests of these logs."""
+        name, used = ObjectName.parse(key), self._by_folder.get(key.rpartition("/")[0], {}).values()
+        return name is not None and any(start < name.end_offset and name.base_offset < end for start, end in used)
