@@ -7,6 +7,7 @@ its section of benchmarks/results/object-storage.md, with the part's docstring a
 import argparse
 import compileall
 import inspect
+import itertools
 import os
 import re
 import shutil
@@ -228,6 +229,31 @@ def measure_read(setup: Setup) -> str:
     )
 
 
+def measure_read_back(setup: Setup) -> str:
+    """Reading back before the disks are freed.
+
+    franz-go sends records of 10 KB to six partitions with three replicas. The nodes' processor time counts until a
+    restore point has all records, and for the tiered topic until its objects were read back and no disk has a record.
+    """
+
+    def upload(configs: dict[str, str]) -> Figures:
+        topic, began_cpu_s = f"topic-{next(numbers)}", cpu_s(cluster.nodes.pids)
+        cluster.admin.create_topic(topic, partitions=PARTITIONS, replication_factor=REPLICAS, configs=configs)
+        size_gb = cluster.fill(topic, setup.size_bytes / 10) * RECORD_BYTES / 1e9
+        cluster.upload_all()
+        if configs:
+            cluster.wait_until_remote(topic)
+        used_cpu_s = cpu_s(cluster.nodes.pids) - began_cpu_s
+        cluster.admin.delete_topic(topic)
+        time.sleep(SETTLE_S)
+        return {"broker CPU s per GB": used_cpu_s / size_gb}
+
+    numbers = itertools.count()
+    with running_cluster(setup) as cluster:
+        table = compared(setup, {"backed up": partial(upload, {}), "tiered": partial(upload, ONLY_REMOTE)})
+    return f"{table}\n\nEach tiered byte is downloaded once for this, with one request per MiB."
+
+
 def measure_restore(setup: Setup) -> str:
     """Restoring a cluster.
 
@@ -371,6 +397,7 @@ PARTS = {
     "produce": measure_produce,
     "latency": measure_latency,
     "read": measure_read,
+    "read-back": measure_read_back,
     "restore": measure_restore,
     "replace": measure_replace,
     "idle": measure_idle,
