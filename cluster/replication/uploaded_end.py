@@ -7,6 +7,7 @@ so that readers get their records from the store. All this needs only the metada
 from collections.abc import Sequence
 
 from ottla.cluster.replication.partition import Partition
+from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import RemoteState, without
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
@@ -49,6 +50,16 @@ def _fill(partition: Partition, offsets: range, leader_epoch: int, now_ms: int) 
     for start in offsets[::OFFSETS_PER_BATCH]:
         batch = batch_without_records(start, leader_epoch, min(offsets.stop - start, OFFSETS_PER_BATCH))
         partition.log.append_as_follower(batch, AppendTimes(now_ms, now_ms))
+
+
+def require_known_gaps(partition: Partition) -> None:
+    """Raise ReplicaBehindError if a follower has the empty batches of a gap that its metadata does not list yet."""
+    remote = partition.remote
+    is_outdated = remote.chains and remote.leader_epoch < partition.unclean_epoch
+    if is_outdated and partition.log.epoch_at(remote.end_offset - 1) >= partition.unclean_epoch:
+        raise ReplicaBehindError(
+            f"this replica of {partition.name} does not know its remote records yet: ask the leader"
+        )
 
 
 def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:

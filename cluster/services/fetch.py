@@ -11,6 +11,7 @@ from ottla.cluster.errors import UnknownLeaderEpochError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
+from ottla.cluster.replication.uploaded_end import require_known_gaps
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.remote_tier import DownloadPendingError, RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -134,6 +135,8 @@ class FetchService:
             partition.check_epoch(request.leader_epoch)
             if not reader.any_replica:
                 partition.leader()
+            elif not isinstance(partition.role, LeaderState):
+                require_known_gaps(partition)
             if reader.near is not None:
                 elsewhere = _preferred_replica(partition, request, reader.near)
                 if elsewhere is not None:

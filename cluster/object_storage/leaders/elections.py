@@ -148,16 +148,21 @@ class Elections:
         return chain
 
     async def _with_repairs(self, remote: RemoteLog, spare: ObjectChain) -> RemoteLog:
-        """Use a chain for offsets whose objects are lost. It may be a repair whose commit was lost, too."""
+        """Use a chain whose commit may have been lost: for lost objects, or because it lacks erased records."""
         chains = ChainStore(self._stores)
         # A chain of an earlier leader may have the records of a replaced history.
         for used in remote.chains:
             if used.url and used.folder != spare.folder and _leader_epoch(spare.root) >= _leader_epoch(used.first):
                 offsets = overlap(overlap(used.offsets, spare.offsets), remote.offsets)
-                for loss in (await read_back(chains, remote, offsets, with_manifests=False)).losses:
-                    lost = overlap(loss.offsets, offsets)
-                    damaged = (await read_back(chains, RemoteLog(chains=(spare,)), lost, with_manifests=False)).losses
-                    for part in without(lost, (other.offsets for other in damaged)):
+                ours = await read_back(chains, remote, offsets, with_manifests=False)
+                theirs = await read_back(chains, RemoteLog(chains=(spare,)), offsets, with_manifests=False)
+                is_compacted = (
+                    spare.start_offset <= remote.start_offset
+                    and not theirs.losses
+                    and theirs.size_bytes < ours.size_bytes
+                )
+                for wanted in [offsets] if is_compacted else (overlap(loss.offsets, offsets) for loss in ours.losses):
+                    for part in without(wanted, (loss.offsets for loss in theirs.losses)):
                         remote = remote.with_chain(replace(spare, start_offset=part.start, end_offset=part.stop))
         return remote
 

@@ -5,13 +5,17 @@ import asyncio
 import pytest
 
 from ottla.cluster.object_storage.keys import TAIL
+from ottla.cluster.replication.read_replica import ReplicaBehindError
+from ottla.cluster.services.fetch import FetchClient, FetchPosition
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (
+    COMPACTED,
     LIMIT_S,
     SMALL_SEGMENTS,
     TIERED,
@@ -79,6 +83,26 @@ async def test_a_lookup_by_time_finds_the_records_that_an_unclean_leader_lacks()
         await cluster.write("local", at_ms=30)
         assert [await cluster.offset_of(OffsetQuery.TIMESTAMP, at_ms) for at_ms in (10, 20)] == [0, 1]
         assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) == 1
+
+
+@simulated
+async def test_a_follower_with_old_metadata_lets_no_reader_skip_uploaded_records() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await create_on(cluster, (1, 2), UNCLEAN)
+        await cluster.kill(2)
+        await cluster.write("remote")
+        await cluster.back_up()
+        before = cluster.replica().remote
+        await cluster.kill(1)
+        await cluster.start(2)
+        await cluster.write("new")
+        await cluster.start(1)
+        await until(lambda: len(cluster.replica().leader().isr) == 2, LIMIT_S, "the old leader")
+        follower = next(broker for broker in cluster.brokers() if broker.node_id == 1)
+        position, reader = FetchPosition(TOPIC, 0, 0, -1, 1000), FetchClient(any_replica=True)
+        assert not isinstance(follower.fetch.read(ANYBODY, position, 1000, reader=reader).error, ReplicaBehindError)
+        cluster.replica(broker=follower).remote = before
+        assert isinstance(follower.fetch.read(ANYBODY, position, 1000, reader=reader).error, ReplicaBehindError)
 
 
 async def lose_metadata(cluster: BackedUpCluster, known: int) -> None:
@@ -210,3 +234,25 @@ async def test_a_transaction_that_ends_among_the_missing_records_stays_whole(com
         offset = await cluster.write("new")
         assert await cluster.read() == records | {offset: "new"}
         assert not cluster.replica().log.open_transactions
+
+
+@simulated
+async def test_a_recovery_of_the_quorum_brings_no_erased_value_back() -> None:
+    async with backed_up_cluster(3) as cluster:
+        await create_on(cluster, (1, 2), COMPACTED)
+        for value in ("secret", None):
+            await cluster.write(value, key="ann")
+        await cluster.fill(range(2, 20))
+        await cluster.back_up()
+        await until(lambda: cluster.replica().log.compacted_offset > 2, LIMIT_S, "compaction")
+        await cluster.configure(TIERED | {"cleanup.policy": "delete", "local.retention.bytes": "1000000"})
+        await asyncio.sleep(1)
+        await cluster.kill(3)
+        await cluster.configure(TIERED)
+        await until_freed(cluster, 20)
+        records = await cluster.read()
+        await cluster.kill(1, 2)
+        operator = LostMetadata(cluster)
+        await operator.recover(3)
+        await operator.join(1, 2)
+        assert await cluster.read() == records

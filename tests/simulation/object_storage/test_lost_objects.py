@@ -8,7 +8,9 @@ from ottla.client.admin import Admin
 from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError
 from ottla.cluster.object_storage.leaders.uploads import Uploader
+from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata.remote_changes import LOSSES_MAX
+from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
 from tests.simulation.brokers import TOPIC, connect_clients
@@ -191,6 +193,23 @@ async def test_a_store_works_under_a_new_url(old_store: str) -> None:
         await cluster.restart_all()
         assert await cluster.read() == numbered(range(80))
         assert not await cluster.verify(await cluster.back_up(), "gs://new")
+
+
+@simulated
+async def test_a_deleted_topic_is_restored_from_the_previous_store() -> None:
+    async with backed_up_cluster() as cluster:
+        await cluster.create({})
+        await cluster.write("v")
+        await cluster.back_up()
+        await cluster.change(DeleteTopics(names=(TOPIC,)))
+        await cluster.create({}, "other")
+        await cluster.configure({"remote.storage.url": "gs://new"}, None)
+        await cluster.back_up()
+        with pytest.raises(ResourceNotFoundError, match="a previous store with --from"):
+            await cluster.restore("", topic=TOPIC)
+        await cluster.restore(URL, topic=TOPIC)
+        await cluster.until_independent()
+        assert await cluster.read() == {0: "v"}
 
 
 @pytest.mark.parametrize("url", [URL, ""], ids=["copy", "download"])
