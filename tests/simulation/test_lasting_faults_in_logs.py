@@ -74,7 +74,8 @@ def test_a_lasting_fault_is_not_logged_again_and_again(fault: str) -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
     first, second = simulate(run())
     assert first, "the fault was not reported"
-    assert not second
+    # Housekeeping runs only every 30 s, so each node may report its first failure late.
+    assert second <= Counter({} if "housekeeping failed" in first else {"housekeeping failed": 3})
 
 
 @pytest.mark.parametrize(("stall_s", "warns"), [(0.1, False), (1.0, True)])

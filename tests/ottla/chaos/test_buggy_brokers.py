@@ -351,7 +351,7 @@ def a_coordinator_has_an_id_that_its_log_lacks(patch: pytest.MonkeyPatch) -> Non
     wrap(patch, TransactionCoordinator, "replay", replay)
 
 
-@found_by(LATE_REQUESTS, "torn-transaction")
+@found_by(LATE_REQUESTS, "G1a")
 def a_repeated_marker_ends_the_next_transaction(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ProducerStates, "note_decision", lambda *_: None)
 
