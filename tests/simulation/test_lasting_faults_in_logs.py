@@ -60,7 +60,8 @@ async def keep_producing(cluster: SimCluster, seconds: int) -> None:
 @pytest.mark.parametrize("fault", FAULTS)
 def test_a_lasting_fault_is_not_logged_again_and_again(fault: str) -> None:
     async def run() -> tuple[Counter[str], Counter[str]]:
-        cluster = await start(0)
+        # Housekeeping must run in both halves.
+        cluster = await start(0, log_retention_check_interval_ms=5000)
         await keep_producing(cluster, 1)
         await FAULTS[fault](cluster, leader_id(cluster) or 0)
         halves = []
@@ -74,8 +75,7 @@ def test_a_lasting_fault_is_not_logged_again_and_again(fault: str) -> None:
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING))
     first, second = simulate(run())
     assert first, "the fault was not reported"
-    # Housekeeping runs only every 30 s, so each node may report its first failure late.
-    assert second <= Counter({} if "housekeeping failed" in first else {"housekeeping failed": 3})
+    assert not second
 
 
 @pytest.mark.parametrize(("stall_s", "warns"), [(0.1, False), (1.0, True)])

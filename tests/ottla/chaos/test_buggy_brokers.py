@@ -351,7 +351,7 @@ def a_coordinator_has_an_id_that_its_log_lacks(patch: pytest.MonkeyPatch) -> Non
     wrap(patch, TransactionCoordinator, "replay", replay)
 
 
-@found_by(LATE_REQUESTS, "G1a")
+@found_by(replace(LATE_REQUESTS, seed=14), "torn-transaction")
 def a_repeated_marker_ends_the_next_transaction(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(ProducerStates, "note_decision", lambda *_: None)
 
@@ -378,7 +378,8 @@ def test_a_bug_is_reported(bug: Bug) -> None:
     """Some bugs need a race, which only some seeds have."""
     template, expected = BUGS[bug]
     reported: set[str] = set()
-    for seed in range(SEEDS_MAX):
+    first_seed = template.seed or 0
+    for seed in range(first_seed, first_seed + SEEDS_MAX):
         scenario = replace(template, seed=seed)
         with pytest.MonkeyPatch.context() as patch:
             bug(patch)
