@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.kraft.metadata.image import PartitionRegistration
-from ottla.kraft.metadata.remote_log import RemoteState, without
+from ottla.kraft.metadata.remote_log import RemoteState
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.records.batch import batch_without_records
 from ottla.storage.append_times import AppendTimes
@@ -35,7 +35,7 @@ def continue_after_uploads(partition: Partition, registration: PartitionRegistra
         _fill(partition, missing, epoch, now_ms)
         partition.count_as_committed(remote.start_offset)
     elif diverged_offset(partition, registration.unclean_epoch) is not None or (
-        missing and (remote.leader_epoch != epoch or without(missing, (range(*gap) for gap in remote.gaps)))
+        missing and (remote.leader_epoch != epoch or remote.without_gaps(missing))
     ):
         return False
     else:

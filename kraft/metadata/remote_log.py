@@ -32,6 +32,11 @@ class ManifestEntry(Struct, frozen=True, array_like=True):
     stored_bytes: int = 0
     crc: int = 0
 
+    @property
+    def offsets(self) -> range:
+        """The offsets that it covers, including those that its chain no longer uses."""
+        return range(self.base_offset, self.end_offset)
+
 
 class ObjectChain(Struct, frozen=True, array_like=True):
     """Consecutive objects in one folder of a store, of which a partition uses the offsets [start_offset, end_offset).
@@ -167,7 +172,11 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
     def also_local(self, local_start_offset: int) -> list[range]:
         """Return the uploaded offsets that a log with this start has, in order."""
         offsets = range(max(self.start_offset, local_start_offset), self.end_offset)
-        return [] if self.is_downloading else without(offsets, (range(*gap) for gap in self.gaps))
+        return [] if self.is_downloading else self.without_gaps(offsets)
+
+    def without_gaps(self, offsets: range) -> list[range]:
+        """Return the parts of these offsets that are in no gap, in order."""
+        return without(offsets, (range(*gap) for gap in self.gaps))
 
     def is_in_gap(self, offset: int) -> bool:
         """Return whether the logs have an empty batch instead of a record that is not deleted."""

@@ -45,7 +45,7 @@ class ChunkPlace(NamedTuple):
 
     def loss(self, error: OttlaError) -> Loss:
         """Describe the loss of the whole chunk."""
-        offsets = overlap(range(self.entry.base_offset, self.entry.end_offset), self.chain.offsets)
+        offsets = overlap(self.entry.offsets, self.chain.offsets)
         return Loss(offsets.start, offsets.stop, str(error)[-REASON_MAX:])
 
 
@@ -67,7 +67,7 @@ class ChainStore:
         stack, offsets = [chain.root], chain.offsets
 
         def is_needed(entry: ManifestEntry) -> bool:
-            return bool(overlap(range(entry.base_offset, entry.end_offset), offsets)) and is_wanted(entry)
+            return bool(overlap(entry.offsets, offsets)) and is_wanted(entry)
 
         while stack:
             if not is_needed(entry := stack.pop()):
@@ -80,7 +80,7 @@ class ChainStore:
                     names = [child.name for child in children if child.level and is_needed(child)]
                     await asyncio.gather(*(_result_or_error(self.manifest(chain, name)) for name in names))
             else:
-                yield ChunkPlace(chain, entry, overlap(range(entry.base_offset, entry.end_offset), offsets))
+                yield ChunkPlace(chain, entry, overlap(entry.offsets, offsets))
                 offsets = range(entry.end_offset, offsets.stop)
 
     async def _places(self, log: RemoteLog, offsets: range) -> AsyncIterator[ChunkPlace]:

@@ -187,7 +187,10 @@ class LeaderScheduler:
             return
         if remote.losses:
             repairable = list(repairable_offsets(partition))
-            yield from [Job.CHECK] * (len(repairable) < len(remote.losses)) + [Job.REPAIR] * bool(repairable)
+            if len(repairable) < len(remote.losses):
+                yield Job.CHECK
+            if repairable:
+                yield Job.REPAIR
         if precondition:
             yield precondition
             return
@@ -268,10 +271,9 @@ class LeaderScheduler:
     async def _free(self, partition: Partition, epoch: int) -> None:
         progress = self._progress[partition]
         checked_epoch, checked_offset = progress.checked
-        progress.checked = (
-            epoch,
-            await self._retention.free_disk(partition, epoch, checked_offset * (checked_epoch == epoch)),
-        )
+        if checked_epoch != epoch:
+            checked_offset = 0
+        progress.checked = epoch, await self._retention.free_disk(partition, epoch, checked_offset)
 
     async def _upload(self, partition: Partition, epoch: int) -> None:
         end_offset, now_ms = partition.last_stable_offset, self._node.clock.now_ms()

@@ -95,7 +95,7 @@ class Uploader:
             old, is_unchanged = partition.remote, partition.log.unchanged()
             new = replace(old, compacted_offset=compacted_offset(partition))
             local = range(partition.local_start_offset, max(end_offset, old.end_offset))
-            for offsets in without(local, (range(*gap) for gap in old.gaps)):
+            for offsets in old.without_gaps(local):
                 chain = await self._upload_chain(partition, epoch, offsets)
                 await require_intact(self._chains.stores, chain, offsets.start)
                 new = _without_losses(new.with_chain(chain), offsets)

@@ -52,17 +52,11 @@ class BackupInvariants:
         where = f"{chain.url}/{chain.folder}/{entry.name}"
         stored = stores.objects.get(where, (b"",))[0]
         original = stores.originals.get(where, stored)
-        if (
-            not stores.never_intact
-            or not overlap(range(entry.base_offset, entry.end_offset), offsets)
-            or not (name and original)
-        ):
+        if not stores.never_intact or not overlap(entry.offsets, offsets) or not (name and original):
             return
         if entry.level:
             for child in decode_manifest(memoryview(original)[: name.manifest_bytes], name, where):
-                yield from self._never_intact(
-                    chain, child, overlap(range(entry.base_offset, entry.end_offset), offsets)
-                )
+                yield from self._never_intact(chain, child, overlap(entry.offsets, offsets))
         elif where in stores.never_intact:
             chunk = slice(
                 name.manifest_bytes + entry.position, name.manifest_bytes + entry.position + entry.stored_bytes
