@@ -22,8 +22,6 @@ print(*project["dependencies"], *extras["console"], *extras["object-storage"], s
 FROM dependencies AS package
 WORKDIR /src
 COPY pyproject.toml README.md LICENSE ./
-COPY wire wire
-COPY records records
 COPY storage storage
 COPY kraft kraft
 COPY cluster cluster
@@ -32,8 +30,8 @@ RUN pip install --no-cache-dir --quiet --no-index --no-deps --no-build-isolation
 
 FROM dependencies
 COPY --from=package /package/opt/ottla /opt/ottla
-COPY docker/ready /usr/local/bin/ottla-ready
-COPY docker/node.toml /etc/ottla/node.toml
+COPY deploy/docker/ready /usr/local/bin/ottla-ready
+COPY deploy/docker/node.toml /etc/ottla/node.toml
 # Kubernetes can check `runAsNonRoot` only for a number.
 USER 999:999
 WORKDIR /var/lib/ottla

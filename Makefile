@@ -25,13 +25,15 @@ help:            ## list the targets
 
 setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the development tools
 	@# A third of a command's start, where Python is told not to write bytecode (PYTHONDONTWRITEBYTECODE).
-	@$(BIN)/python -m compileall -q cluster kraft ottla records storage wire
+	@$(BIN)/python -m compileall -q cluster kraft ottla storage
 $(STAMP): pyproject.toml constraints.txt
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "Ottla needs Python 3.11 or newer; $(PYTHON) is $$($(PYTHON) --version). Try: make PYTHON=python3.11 $(MAKECMDGOALS)"; exit 1; }
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@echo "installing into $(VENV) (a minute the first time) ..."
 	@$(INSTALL) pip
-	@$(INSTALL) --build-constraint constraints.txt --editable . --group dev
+	@PYTHONWARNINGS="ignore:Editable installation" $(INSTALL) --build-constraint constraints.txt --editable . --group dev
+	@# Programs that the tests start in other folders import `tests` and `benchmarks`.
+	@$(BIN)/python -c 'import os, site; open(site.getsitepackages()[0] + "/checkout.pth", "w").write(os.getcwd())'
 	@touch $@
 
 demo: setup      ## three nodes, a file streamed through, the leader killed; FILE=... to choose the file
@@ -75,7 +77,7 @@ proto: setup     ## generate ottla/v1 from proto/
 	@$(BIN)/pip install --quiet --disable-pip-version-check --no-deps --upgrade --target $(VENV)/protoc grpcio-tools==$(LOWEST_GRPCIO)
 	PATH="$(CURDIR)/$(BIN):$$PATH" PYTHONPATH=$(VENV)/protoc $(BIN)/python -m grpc_tools.protoc -Iproto --python_out=. --grpc_python_out=. --mypy_out=. --mypy_grpc_out=. proto/ottla/v1/*.proto
 
-wire: setup      ## generate wire/messages from Kafka's schemas
+wire: setup      ## generate ottla/wire/messages from Kafka's schemas
 	$(BIN)/python -m ottla.wire.generate
 
 docs: setup      ## generate what documents take from code: configuration, requests, messages
@@ -85,7 +87,7 @@ site: setup      ## the documentation site, in build/site/html; fails on a broke
 	@$(INSTALL) --group site
 	@$(BIN)/python -m docs.build_site
 
-screenshots: setup  ## the pictures of docs/console.md; needs Chromium, pngquant and an idle machine
+screenshots: setup  ## the pictures of docs/guides/console.md; needs Chromium, pngquant and an idle machine
 	$(BIN)/python -m tests.integration.console.screenshots
 
 bench: setup     ## the figures of benchmarks/README.md

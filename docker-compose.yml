@@ -6,7 +6,7 @@
 # For clients on other machines, set this machine's address in the environment or in a file .env:
 #   OTTLA_HOST=192.168.1.5 docker compose up -d
 # This file has no authentication: every client that can reach that address can read, write and delete everything.
-# docker-compose.secure.yml adds TLS, logins and ACLs.
+# deploy/compose/secure.yml adds TLS, logins and ACLs.
 # The listeners GRPC, KAFKA and HTTP are for the compose network, those with _HOST for all other clients.
 version: "3.4"
 

@@ -25,9 +25,9 @@ from ottla.kraft.metadata.kafka_settings import IGNORED, OTHER_SPELLINGS, REFUSE
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
-TARGET = Path(__file__).parent / "CONFIGURATION.md"
-KAFKA = Path(__file__).parent / "kafka.md"
-RIGHTS = Path(__file__).parent / "required-rights.md"
+TARGET = Path(__file__).parent / "reference/configuration.md"
+KAFKA = Path(__file__).parent / "guides/kafka.md"
+RIGHTS = Path(__file__).parent / "reference/required-rights.md"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
@@ -58,7 +58,7 @@ settings, the default. `ottla topics configs TOPIC` shows each value with its so
 
 The following settings come only from the metadata (topic, then cluster), and never from a single broker's settings or
 file, because the controller and every replica must use the same value ([decision
-0006](decisions/0006-safety-keys.md)):
+0006](../decisions/0006-safety-keys.md)):
 {safety}.
 There is one exception: the node that forms the cluster copies them from its file into the metadata.
 
@@ -68,7 +68,8 @@ Ottla rejects Kafka values that it does not support.
 NODE = """
 ## Nodes
 
-These settings cannot be changed while the node runs, except that SIGHUP [reloads the `ssl.*` keys](tls.md#renewal).
+These settings cannot be changed while the node runs, except that SIGHUP
+[reloads the `ssl.*` keys](../guides/tls.md#renewal).
 `listener.name.<name>.<key>` overrides a key for one listener, with its name in lower case. This works for the keys that
 begin with `ssl.`, `sasl.`, `max.connection`, `connections.max.` and `connection.failed.`.
 
@@ -121,7 +122,7 @@ the second column are accepted.
 
 
 def document() -> str:
-    """Return docs/CONFIGURATION.md."""
+    """Return docs/reference/configuration.md."""
     safety = ", ".join(f"`{key}`" for key in SAFETY_KEYS)
     return "".join(
         (
@@ -220,7 +221,7 @@ def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def kafka_page() -> str:
-    """Return docs/kafka.md with its table of APIs updated."""
+    """Return docs/guides/kafka.md with its table of APIs updated."""
     text = KAFKA.read_text(encoding="utf-8")
     before, _, rest = text.partition(TABLE_BEGIN)
     after = rest.partition(TABLE_END)[2]
@@ -233,7 +234,7 @@ def kafka_page() -> str:
 
 
 def rights_page() -> str:
-    """Return docs/required-rights.md with its table of rights updated. Requests with the same rights share a row."""
+    """Return docs/reference/required-rights.md with an updated table. Requests with the same rights share a row."""
     before, _, rest = RIGHTS.read_text(encoding="utf-8").partition(RIGHTS_BEGIN)
     requests: dict[tuple[str, str], list[str]] = {}
     for name, (rights, note) in REQUIRED.items():
@@ -244,7 +245,7 @@ def rights_page() -> str:
 
 
 def messaging_page() -> str:
-    """Return docs/messaging.md, which lists the calls and fields of MessagingService."""
+    """Return docs/reference/messaging.md, which lists the calls and fields of MessagingService."""
     columns = {
         "service": ("call", "request → answer", "what it does"),
         "message": ("field", "type", "meaning"),

@@ -6,13 +6,13 @@ from pathlib import Path
 from typing import NamedTuple
 
 PROTO = Path(__file__).parents[1] / "proto" / "ottla" / "v1" / "messaging.proto"
-TARGET = Path(__file__).parent / "messaging.md"
+TARGET = Path(__file__).parent / "reference/messaging.md"
 
 HEAD = """\
 # MessagingService reference
 
-`make docs` generates this page from [`messaging.proto`](../proto/ottla/v1/messaging.proto). Do not edit it; a test
-compares it with the file. [gRPC and HTTP API](grpc.md) explains how to use the calls, with example programs.
+`make docs` generates this page from [`messaging.proto`](../../proto/ottla/v1/messaging.proto). Do not edit it; a test
+compares it with the file. [gRPC and HTTP API](../guides/grpc.md) explains how to use the calls, with example programs.
 
 """
 

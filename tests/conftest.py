@@ -1,4 +1,4 @@
-"""Shared test setup: fixed random inputs, and the markers `level` and `needs` (docs/testing.md)."""
+"""Shared test setup: fixed random inputs, and the markers `level` and `needs` (docs/contributing/testing.md)."""
 
 import gc
 import random
@@ -88,7 +88,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
     for marker in item.iter_markers("needs"):
         for name in marker.args:
             if not is_available(name):
-                skip_without(f"{name}; see docs/testing.md")
+                skip_without(f"{name}; see docs/contributing/testing.md")
     random.seed(f"{FIRST_SEED} {item.nodeid}")
 
 

@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 ROOT = Path(__file__).parents[1]
-GENERATED = re.compile(r"_pb2(_grpc)?\.pyi?$|^wire/messages/")
+GENERATED = re.compile(r"_pb2(_grpc)?\.pyi?$|^ottla/wire/messages/")
 
 
 def _listed() -> list[Path]:
@@ -32,9 +32,15 @@ def written_python() -> list[Path]:
     ]
 
 
-def copy_tracked(target: Path) -> None:
-    """Copy the tracked files to `target`, for callers that modify or build the tree."""
+def copy_tracked(target: Path, *, symlinks: bool = True) -> None:
+    """Copy the tracked files to `target`, for callers that modify or build the tree.
+
+    Without `symlinks`, each link becomes a text file that contains its target, as with Git for Windows.
+    """
     for path in _listed():
         there = target / path.relative_to(ROOT)
         there.parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy2(path, there, follow_symlinks=False)
+        if path.is_symlink() and not symlinks:
+            there.write_text(str(path.readlink()))
+        else:
+            shutil.copy2(path, there, follow_symlinks=False)

@@ -1,5 +1,5 @@
 # Publishes a tag to PyPI, GitHub's container registry and GitHub's releases. It uses no stored token: PyPI trusts this
-# workflow's identity. Started by hand, it only checks and builds. docs/releasing.md describes the setup.
+# workflow's identity. Started by hand, it only checks and builds. docs/contributing/releasing.md describes the setup.
 name: release
 on:
   push:

@@ -64,7 +64,7 @@ class NodeSecurity:
             log.warning(
                 "the peer listener has no TLS: whoever reaches it needs no login and has all rights",
                 address=peer.address,
-                hint="add PEER:SSL to listener.security.protocol.map; see docs/tls.md",
+                hint="add PEER:SSL to listener.security.protocol.map; see docs/guides/tls.md",
             )
 
     @property

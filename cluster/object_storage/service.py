@@ -82,7 +82,7 @@ class RestorePointAge(NamedTuple):
 
     @property
     def is_overdue(self) -> bool:
-        """The same rule as in monitoring/alerts.yml."""
+        """The same rule as in deploy/monitoring/alerts.yml."""
         return self.age_ms > max(3 * self.interval_ms, 60_000)
 
 

@@ -51,7 +51,7 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
             raise ConfigurationError(
                 f"{key}: {name} is not a listener; names are PEER, GRPC, KAFKA and HTTP; the last three may have "
                 f"a suffix after an underscore (GRPC_HOST). Rename Kafka's controller listener to PEER, and its "
-                f"other listeners to KAFKA or KAFKA_SUFFIX (docs/from-kafka.md)"
+                f"other listeners to KAFKA or KAFKA_SUFFIX (docs/start/from-kafka.md)"
             )
         if name in endpoints:
             raise ConfigurationError(f"{key}: {name} is listed twice")

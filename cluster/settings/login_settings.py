@@ -14,7 +14,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
     sasl_enabled_mechanisms: Annotated[
         str,
         Meta(
-            description="Comma-separated [mechanisms](authentication.md) of SASL listeners: SCRAM-SHA-256, "
+            description="Comma-separated [mechanisms](../guides/authentication.md) of SASL listeners: SCRAM-SHA-256, "
             "SCRAM-SHA-512, PLAIN, OAUTHBEARER. Empty: both SCRAM mechanisms, PLAIN on SASL_SSL, and OAUTHBEARER if a "
             "JWKS is set. On gRPC and HTTP, SCRAM or PLAIN enables Basic auth, and OAUTHBEARER enables Bearer."
         ),
@@ -73,7 +73,7 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         str,
         Meta(
             pattern=r"^[^:\x00-\x1f]{1,255}$",
-            description="The name of the [first user](authentication.md#the-first-administrator). Add it to "
+            description="The name of the [first user](../guides/authentication.md#the-first-administrator). Add it to "
             "`super.users`, too.",
         ),
     ] = "admin"
@@ -90,7 +90,8 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
         str,
         Meta(
             pattern="^(auto|file|topic|none)$",
-            description="Where the [audit log](authentication.md#audit-log) goes. `topic` is `__audit_log`. `auto` is "
+            description="Where the [audit log](../guides/authentication.md#audit-log) goes. "
+            "`topic` is `__audit_log`. `auto` is "
             "`file` on a node with TLS, SASL or an authorizer, and `none` otherwise.",
         ),
     ] = "auto"

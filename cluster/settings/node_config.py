@@ -301,7 +301,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         Meta(
             pattern=r"^(|standard|org\.apache\.kafka\.metadata\.authorizer\.StandardAuthorizer)$",
             description="Set it to `standard` (or Kafka's class name) to check every request against "
-            "[ACLs](authorization.md). Empty: every client may do everything. Use the same value on all nodes.",
+            "[ACLs](../guides/authorization.md). Empty: every client may do everything. "
+            "Use the same value on all nodes.",
         ),
     ] = ""
     super_users: Annotated[
@@ -434,7 +435,7 @@ def _has_effect(setting: GivenSetting, keys: Collection[str]) -> bool:
         raise ConfigurationError(f"{setting} is not supported: {reason}")
     intended = TOPIC_SYNONYMS.get(plain) or intended_key(plain, keys)
     if intended is None:
-        raise ConfigurationError(f"unknown key {setting}; docs/CONFIGURATION.md lists all keys")
+        raise ConfigurationError(f"unknown key {setting}; docs/reference/configuration.md lists all keys")
     intended = setting.key.removesuffix(plain) + intended
     spelled = environment_name(intended) if setting.origin == ENVIRONMENT else intended
     raise ConfigurationError(f"unknown key {setting}; did you mean {spelled}?")

@@ -1,7 +1,7 @@
 """Every configuration key that can change while the cluster runs, of topics and of brokers.
 
 Names, defaults and units are Kafka's where Kafka has the setting. A topic that does not set a key uses the broker key
-of the same meaning (TOPIC_SYNONYMS). docs/CONFIGURATION.md is generated from this module.
+of the same meaning (TOPIC_SYNONYMS). docs/reference/configuration.md is generated from this module.
 """
 
 import types

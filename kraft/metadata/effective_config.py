@@ -238,7 +238,8 @@ def check_together(found: ConfigLayers) -> None:
 def _check_tiered(layers: ConfigLayers) -> None:
     if not broker_value(layers, URL_KEY):
         raise InvalidConfigError(
-            f"{TIERED_KEY}=true needs an object store: set {URL_KEY} for the cluster first (docs/tiered-storage.md)"
+            f"{TIERED_KEY}=true needs an object store: set {URL_KEY} for the cluster first "
+            "(docs/guides/tiered-storage.md)"
         )
     if "compact" in topic_value(layers, "cleanup.policy"):
         raise InvalidConfigError(f"{TIERED_KEY}=true: a compacted topic is backed up, but stays on the disks")

@@ -101,13 +101,13 @@ REFUSED = (
     RefusedKeys(
         "sasl.mechanism.controller.protocol sasl.mechanism.inter.broker.protocol sasl.oauthbearer.token.endpoint.url "
         "sasl.oauthbearer.client.credentials.* sasl.oauthbearer.assertion.*file sasl.oauthbearer.assertion.private.*",
-        "nodes identify each other by certificates: use SSL for `PEER` (docs/tls.md)",
+        "nodes identify each other by certificates: use SSL for `PEER` (docs/guides/tls.md)",
         ("GSSAPI",),
     ),
-    RefusedKeys("*sasl.jaas.config", "users are stored in the cluster (docs/authentication.md)"),
+    RefusedKeys("*sasl.jaas.config", "users are stored in the cluster (docs/guides/authentication.md)"),
     RefusedKeys(
         "ssl.keystore.password ssl.truststore.password",
-        "Ottla reads PEM files, not Java's key stores; an encrypted key needs `ssl.key.password` (docs/tls.md)",
+        "Ottla reads PEM files, not Java's key stores; an encrypted key needs `ssl.key.password` (docs/guides/tls.md)",
     ),
     RefusedKeys("ssl.endpoint.identification.algorithm", "nodes always check the certificates of peers", ("https",)),
     RefusedKeys("delegation.token.secret.key delegation.token.master.key", "Ottla has no delegation tokens"),
@@ -132,7 +132,9 @@ REFUSED = (
     RefusedKeys("log.cleaner.enable", "compaction is always on: change the `cleanup.policy` of topics", ("true",)),
     RefusedKeys("controlled.shutdown.enable", "set `controlled.shutdown.timeout.ms` to 0 instead", ("true",)),
     RefusedKeys(
-        "remote.log.storage.system.enable", "set `remote.storage.url` instead (docs/tiered-storage.md)", ("false",)
+        "remote.log.storage.system.enable",
+        "set `remote.storage.url` instead (docs/guides/tiered-storage.md)",
+        ("false",),
     ),
     RefusedKeys("transaction.partition.verification.enable", "partitions always verify transactions", ("true",)),
     RefusedKeys("transaction.two.phase.commit.enable", "two-phase commit (KIP-939) is not supported", ("false",)),

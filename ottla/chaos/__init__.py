@@ -1,1 +1,1 @@
-"""Chaos testing: runs clients against a cluster under faults, and judges what they saw (docs/chaos.md)."""
+"""Chaos testing: runs clients against a cluster under faults, and judges what they saw (docs/guides/chaos.md)."""

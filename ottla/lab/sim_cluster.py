@@ -38,7 +38,7 @@ LAG_MAX_MS = ("200", "1000", "10000")
 
 
 class StillRunningError(AssertionError):
-    """A task of a killed node has ignored its cancellation (docs/bugs.md, A1)."""
+    """A task of a killed node has ignored its cancellation (docs/contributing/bugs.md, A1)."""
 
 
 class SimNode:

@@ -1,4 +1,4 @@
-"""The helper containers of docker-compose.secure.yml: `python -m ottla.local.compose_secrets create|renew|users`.
+"""The helper containers of deploy/compose/secure.yml: `python -m ottla.local.compose_secrets create|renew|users`.
 
 They run as root, and give each other container only its own secrets. The folders below /secrets are volumes:
 

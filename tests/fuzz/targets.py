@@ -48,7 +48,7 @@ from ottla.wire.schema import Request, Response
 from tests.callers import ANYBODY
 from tests.clocks import SetClock
 from tests.cluster.served import Served
-from tests.wire.samples import kio_entity, messages, sample
+from tests.ottla.wire.samples import kio_entity, messages, sample
 
 Target = Callable[[bytes], None]
 FRAME_BYTES = 4096

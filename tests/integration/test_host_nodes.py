@@ -1,4 +1,4 @@
-"""`ottla server --nodes` with real processes, and the commands of docs/operations/cores.md."""
+"""`ottla server --nodes` with real processes, and the commands of docs/guides/operations/cores.md."""
 
 import asyncio
 import base64
@@ -23,7 +23,7 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-PAGE = (ROOT / "docs/operations/cores.md").read_text("utf-8")
+PAGE = (ROOT / "docs/guides/operations/cores.md").read_text("utf-8")
 GROW, REBALANCE, MOVE_OFF, SHRINK, CERTS = re.findall(r"```sh\nottla (?:server --config node.toml )?(.*)\n", PAGE)
 
 

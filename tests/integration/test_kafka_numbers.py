@@ -18,9 +18,9 @@ from ottla.wire.codec import encode
 from ottla.wire.messages.api_versions import ApiVersionsRequest
 from ottla.wire.schema import Field, KafkaMessage, Request
 from tests.integration.node_logs import assert_quiet
+from tests.ottla.wire.samples import messages
 from tests.storage.batches import batch
 from tests.timeouts import LIMIT_S, LONG_LEASE
-from tests.wire.samples import messages
 
 pytestmark = pytest.mark.level("nightly")
 

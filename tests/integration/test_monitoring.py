@@ -1,4 +1,4 @@
-"""A real Prometheus scrapes the nodes and evaluates the alerts and dashboards in monitoring/."""
+"""A real Prometheus scrapes the nodes and evaluates the alerts and dashboards in deploy/monitoring/."""
 
 import asyncio
 import json
@@ -24,7 +24,7 @@ from tests.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("prometheus"), pytest.mark.timeout(900)]
 
-MONITORING = Path(__file__).parents[2] / "monitoring"
+MONITORING = Path(__file__).parents[2] / "deploy/monitoring"
 # By path, the metrics that existing dashboards and alerts query: the JMX exporter's, kafka_exporter's and Redpanda's.
 PAGES = {
     "/metrics": """

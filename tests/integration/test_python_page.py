@@ -1,4 +1,4 @@
-"""docs/python.md does what it says: every block runs, one after the other, as if pasted into `python -m asyncio`."""
+"""docs/guides/python.md does what it says: every block runs in turn, as if pasted into `python -m asyncio`."""
 
 import ast
 import asyncio
@@ -19,7 +19,7 @@ BOOTSTRAP = re.compile(r'^BOOTSTRAP = ".*"$', re.MULTILINE)
 
 
 def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytest.CaptureFixture[str]) -> None:
-    text = (ROOT / "docs/python.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/guides/python.md").read_text(encoding="utf-8")
     text, addresses = BOOTSTRAP.subn(f'BOOTSTRAP = "{cluster.bootstrap}"', text)
     blocks = re.findall(r"```python\n(.*?)```", text, re.DOTALL)
     assert addresses == 1
@@ -28,7 +28,7 @@ def test_every_line_of_the_python_page_runs(cluster: LocalCluster, capsys: pytes
     async def run() -> None:
         names: dict[str, Any] = {}
         for block in blocks:
-            code = compile(block, "docs/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+            code = compile(block, "docs/guides/python.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
             done = eval(code, names)
             if inspect.isawaitable(done):
                 await done

@@ -1,4 +1,4 @@
-"""The examples of docs/transactions.md do what the page says."""
+"""The examples of docs/guides/transactions.md do what the page says."""
 
 import re
 import subprocess
@@ -25,7 +25,7 @@ def test_the_examples_write_each_record_to_both_topics(cluster: LocalCluster) ->
     for topic in ("orders", "invoices", "shipments"):
         ottla(f"topics create {topic} --partitions 1")
     ottla("produce orders", "one apple\n")
-    page, node = (ROOT / "docs/transactions.md").read_text("utf-8"), cluster.nodes[0]
+    page, node = (ROOT / "docs/guides/transactions.md").read_text("utf-8"), cluster.nodes[0]
     page = page.replace("127.0.0.1:19291", node.kafka).replace("127.0.0.1:19391", node.http)
     blocks = dict(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL))
     for _ in range(2):

@@ -1,4 +1,4 @@
-"""The mutants: bugs that are inserted on purpose, to check that a test detects them (docs/mutation-tests.md)."""
+"""The mutants: bugs that are inserted on purpose and that a test must detect (docs/contributing/mutation-tests.md)."""
 
 import tomllib
 from collections.abc import Sequence
@@ -12,7 +12,7 @@ TABLES = Path(__file__).parent
 class Mutant(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Replaces `old`, which occurs exactly once in `file`, with `new`. Each of `tests` must then fail.
 
-    source: a code of docs/bugs.md, a ticket of another project, a KIP, or a section of the Raft paper.
+    source: a code of docs/contributing/bugs.md, a ticket of another project, a KIP, or a section of the Raft paper.
     """
 
     name: str

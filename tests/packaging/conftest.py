@@ -21,9 +21,9 @@ build_meta.build_sdist(target)
 
 @pytest.fixture(scope="module")
 def built(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the wheel and the sdist, built from the files that git tracks or would add."""
+    """A folder with the wheel and the sdist, built from a clone as Git for Windows makes it."""
     tree, target = tmp_path_factory.mktemp("tree"), tmp_path_factory.mktemp("built")
-    copy_tracked(tree)
+    copy_tracked(tree, symlinks=False)
     subprocess.run(
         [sys.executable, "-c", BUILD, str(target)],
         cwd=tree,

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.tracked import ROOT, tracked
 
 THEIRS = ("storage.py", "wire.py", "cluster/__init__.py", "kraft/__init__.py")
 PROGRAM = """
@@ -50,6 +50,10 @@ def test_the_wheel_installs_ottla_and_nothing_else(built: Path) -> None:
     ):
         assert f"ottla/{room}" in names
     assert "ottla/py.typed" in names
+    sources = [path.relative_to(ROOT).as_posix() for path in tracked() if path.suffix == ".py"]
+    product = [path for path in sources if path.startswith(("ottla/", "cluster/", "kraft/", "storage/"))]
+    assert {f"ottla/{path.removeprefix('ottla/')}" for path in product} <= set(names)
+    assert len(names) == len(set(names))
     static = ROOT / "cluster" / "console" / "static"
     assert {f"ottla/{each.relative_to(ROOT)}" for each in static.rglob("*") if each.is_file()} <= set(names)
 
@@ -59,7 +63,7 @@ def test_the_sdist_has_what_the_wheel_is_made_of(built: Path) -> None:
     (archive,) = built.glob("*.tar.gz")
     with tarfile.open(archive) as found:
         files = {each.name.partition("/")[2] for each in found.getmembers() if each.isfile()}
-    assert "ottla/cluster/node/broker.py" in files
+    assert "cluster/node/broker.py" in files
 
 
 @pytest.mark.level("ci")

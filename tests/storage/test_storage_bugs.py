@@ -1,4 +1,4 @@
-"""The storage bugs S1 to S7 of other systems (docs/bugs.md), each with a test that would find it in Ottla."""
+"""The storage bugs S1 to S7 of other systems (docs/contributing/bugs.md), each with a test that would find it."""
 
 import asyncio
 import contextlib

@@ -5,7 +5,7 @@ from collections.abc import Iterator
 
 from tests.tracked import ROOT, written_python
 
-PRODUCT = ("cluster", "kraft", "ottla", "records", "storage", "wire")
+PRODUCT = ("cluster", "kraft", "ottla", "storage")
 
 
 def _modules() -> dict[str, ast.Module]:

@@ -19,8 +19,12 @@ def test_every_page_is_in_the_navigation() -> None:
 
 @pytest.mark.parametrize("module", ["ottla", "ottla.sync", "ottla.testing", "ottla.database", "ottla.django"])
 def test_every_public_name_is_in_the_reference(module: str) -> None:
-    lines = {line for page in ROOT.glob("docs/api/*.md") for line in page.read_text(encoding="utf-8").splitlines()}
-    assert {f"::: {module}.{name}" for name in import_module(module).__all__} - lines == set(), "add them to docs/api"
+    lines = {
+        line for page in ROOT.glob("docs/reference/api/*.md") for line in page.read_text(encoding="utf-8").splitlines()
+    }
+    assert {f"::: {module}.{name}" for name in import_module(module).__all__} - lines == set(), (
+        "add them to docs/reference/api"
+    )
 
 
 def test_the_site_gets_the_files_that_pages_link_to(tmp_path: Path) -> None:

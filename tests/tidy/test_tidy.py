@@ -2,6 +2,7 @@
 
 import ast
 import re
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -87,3 +88,9 @@ def test_the_image_has_every_package() -> None:
     assert set(copied) == wanted
     let_in = (ROOT / ".dockerignore").read_text(encoding="utf-8").splitlines()
     assert {each.strip("!/") for each in let_in if each.startswith("!")} >= wanted
+
+
+def test_a_clone_on_windows_gets_no_carriage_returns() -> None:
+    """They make the shell fail on the first line of the image's health check."""
+    command = ["git", "-c", "core.autocrlf=true", "cat-file", "--filters", "HEAD:deploy/docker/ready"]
+    assert b"\r" not in subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout

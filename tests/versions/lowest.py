@@ -15,7 +15,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 TOOLS = ("pytest", "pytest-timeout", "hypothesis", "trustme")
 TESTS = (
-    "tests/records/test_compression.py",
+    "tests/ottla/records/test_compression.py",
     "tests/cluster/listeners/test_kafka_connection.py",
     "tests/cluster/security/authentication/test_tokens.py",
     "tests/ottla/cli/test_certs.py",

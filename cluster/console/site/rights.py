@@ -22,7 +22,7 @@ class RightsRequest(msgspec.Struct, frozen=True):
 
 
 class RightsView(msgspec.Struct, frozen=True):
-    """The caller's rights. allowed: names of requests, as in the table of docs/required-rights.md."""
+    """The caller's rights. allowed: names of requests, as in the table of docs/reference/required-rights.md."""
 
     allowed: list[str]
 

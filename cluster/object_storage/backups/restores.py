@@ -62,7 +62,7 @@ def _warnings(node: StorageDependencies, point: RestorePoint, saved: SavedMetada
     if saved.has_authorizer and not node.config.authorizer_class_name:
         yield (
             "WARNING: the source checked ACLs, but this cluster has no authorizer.class.name: every client can read "
-            "the restored records (docs/authorization.md)."
+            "the restored records (docs/guides/authorization.md)."
         )
 
 

@@ -1,7 +1,7 @@
 """The rights that each request needs, by its name in Kafka's protocol and in ottla.v1, or by the path of its page.
 
 This table is the only place that names the operation for a request: checks ask the authorizer with the name of a row.
-The listeners refuse to serve a request without a row, and docs/required-rights.md is generated from it.
+The listeners refuse to serve a request without a row, and docs/reference/required-rights.md is generated from it.
 """
 
 from collections.abc import Mapping

@@ -41,7 +41,7 @@ class LoseData(FaultKind):
 
 
 class FileDamage(LoseData):
-    """Damages one file. A node that does not recover gets an empty directory, as docs/operations/failures.md says."""
+    """Damages one file. A node that does not recover gets an empty directory, as an operator would do."""
 
     def __init__(self, damage: Damage) -> None:
         self._damage = damage

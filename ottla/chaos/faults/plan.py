@@ -55,7 +55,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     for rule, kind, role in choices:
         _check_choice(scenario, kind, role)
         if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
-            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/chaos.md")
+            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/guides/chaos.md")
     for kind in scenario.simulator.idle_faults if scenario.simulator else ():
         _check_choice(scenario, kind, "any")
 

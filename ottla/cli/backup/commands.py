@@ -74,7 +74,7 @@ def show_status(
     if status.overdue:
         problems.append("a restore point is overdue")
     if not status.enabled:
-        problems.append("this cluster has no backup: set remote.storage.url (docs/backup.md)")
+        problems.append("this cluster has no backup: set remote.storage.url (docs/guides/backup.md)")
     _fail_for(problems)
 
 

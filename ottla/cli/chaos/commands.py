@@ -120,7 +120,7 @@ def check(
     out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
     json: common.Json = False,
 ) -> None:
-    """Judge a recorded history. docs/chaos.md describes its format."""
+    """Judge a recorded history. docs/guides/chaos.md describes its format."""
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 

@@ -1,4 +1,4 @@
-"""Rules that the leader of the metadata quorum must follow. The numbers refer to docs/bugs.md.
+"""Rules that the leader of the metadata quorum must follow. The numbers refer to docs/contributing/bugs.md.
 
 Breaking one of them loses an entry only after several more faults with exact timing, so they are checked directly.
 """

@@ -1,4 +1,4 @@
-"""Invariants of a node that opens its data directory. The numbers refer to docs/bugs.md."""
+"""Invariants of a node that opens its data directory. The numbers refer to docs/contributing/bugs.md."""
 
 from contextlib import suppress
 

@@ -1,4 +1,4 @@
-"""Invariants of replication, which are checked while a simulation runs. The numbers refer to docs/bugs.md.
+"""Invariants of replication, which are checked while a simulation runs. The numbers refer to docs/contributing/bugs.md.
 
 A batch that was ever below the high watermark of a replica is committed. So every replica that has this offset below
 its high watermark has the same batch (I1, I3, I6). Every replica that the controller may elect, in the ISR or the ELR,

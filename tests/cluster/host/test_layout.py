@@ -20,7 +20,7 @@ HOST = NodeConfig(
 
 
 def test_the_nodes_are_those_of_the_page() -> None:
-    page = (ROOT / "docs/operations/cores.md").read_text("utf-8")
+    page = (ROOT / "docs/guides/operations/cores.md").read_text("utf-8")
     for node_id, config in node_configs(HOST, 3, "machine").items():
         ports = {name: f" {endpoint.port}" for name, endpoint in listeners(config).items()}
         cells = ports["GRPC"], ports["KAFKA"], ports["PEER"], f" {control_port(config)}", ports.get("HTTP", "")

@@ -1,4 +1,4 @@
-"""Old releases of Kafka's clients and tools produce, consume in a group and administer. docs/kafka.md lists them."""
+"""Old releases of Kafka's clients and tools produce, consume in a group and administer."""
 
 import shutil
 import subprocess

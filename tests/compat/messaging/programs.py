@@ -1,4 +1,4 @@
-"""Builds the programs of docs/grpc.md verbatim, as documented."""
+"""Builds the programs of docs/guides/grpc.md verbatim, as documented."""
 
 import os
 import re
@@ -13,7 +13,7 @@ from tests.compat.clients.programs import BUILD_S, ROOT, fetch, go, node, tool
 
 HERE = Path(__file__).parent
 PROXIES = ROOT / "tests" / "compat" / "proxies"
-PAGE = ROOT / "docs" / "grpc.md"
+PAGE = ROOT / "docs/guides/grpc.md"
 PROTO = ROOT / "proto"
 
 

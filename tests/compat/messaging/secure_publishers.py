@@ -1,4 +1,4 @@
-"""Applies the changes in "TLS and logins" of docs/grpc.md to a built publisher, and runs it against a secure node."""
+"""Applies "TLS and logins" of docs/guides/grpc.md to a built publisher, and runs it against a secure node."""
 
 import re
 import subprocess

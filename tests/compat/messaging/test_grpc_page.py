@@ -1,4 +1,4 @@
-"""Runs the programs of docs/grpc.md verbatim while nodes and workers die, and then securely."""
+"""Runs the programs of docs/guides/grpc.md verbatim while nodes and workers die, and then securely."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Runs the JSON-over-HTTP programs of docs/grpc.md verbatim while a node and a worker die, and then securely."""
+"""Runs the JSON-over-HTTP programs of docs/guides/grpc.md verbatim while a node and a worker die, and then securely."""
 
 from collections.abc import Callable
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The programs of docs/grpc.md behind nginx and haproxy, configured as documented."""
+"""The programs of docs/guides/grpc.md behind nginx and haproxy, configured as documented."""
 
 import random
 import re

@@ -1,6 +1,6 @@
 """An order service in Go, Node and Java behind nginx and haproxy, while nodes and workers die one after the other.
 
-Its programs are those of docs/grpc.md. `OTTLA_TEST_SCALE=10` brings a hundred faults.
+Its programs are those of docs/guides/grpc.md. `OTTLA_TEST_SCALE=10` brings a hundred faults.
 """
 
 import asyncio

@@ -1,4 +1,4 @@
-"""Publishing over HTTP with the commands of docs/grpc.md and with Connect's client."""
+"""Publishing over HTTP with the commands of docs/guides/grpc.md and with Connect's client."""
 
 import asyncio
 import json

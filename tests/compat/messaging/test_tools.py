@@ -1,4 +1,4 @@
-"""The third-party examples in docs/grpc.md: grpcurl commands and Envoy's file."""
+"""The third-party examples in docs/guides/grpc.md: grpcurl commands and Envoy's file."""
 
 import re
 import subprocess
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 
 MODULE = Path(__file__).parent / "go"
 GRPCURL = "github.com/fullstorydev/grpcurl/cmd/grpcurl"
-ENVOY = (ROOT / "docs" / "envoy.yaml").read_text("utf-8")
+ENVOY = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8")
 
 
 def test_grpcurl_publishes_and_reads_as_the_page_says(ottla_cluster: Cluster, tmp_path: Path) -> None:

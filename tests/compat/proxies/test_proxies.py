@@ -1,4 +1,4 @@
-"""Clients that are generated from proto/ alone, behind nginx and haproxy as docs/clients.md sets them up.
+"""Clients that are generated from proto/ alone, behind nginx and haproxy as docs/reference/clients.md sets them up.
 
 The programs stay idle for longer than the proxies' idle timeout.
 """
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy"
 
 HERE = Path(__file__).parent
 PROTO = ROOT / "proto"
-DOCUMENT = ROOT / "docs" / "clients.md"
+DOCUMENT = ROOT / "docs/reference/clients.md"
 PROGRAMS_SILENCE_S = 25
 
 

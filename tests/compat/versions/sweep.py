@@ -26,8 +26,8 @@ from tests.compat.group import Group
 from tests.compat.target import CLOSED, ClosedError, Target, code
 from tests.compat.transaction import Producer
 from tests.compat.versions.requests import Names, build, strings, variants
+from tests.ottla.wire.samples import messages
 from tests.timeouts import LIMIT_S
-from tests.wire.samples import messages
 
 RECORDED = Path(__file__).with_name("kafka.json")
 SETTINGS = {

@@ -1,4 +1,4 @@
-"""Readers also leave an unresponsive leader (docs/operations/failures.md promises a few seconds)."""
+"""Readers also leave an unresponsive leader (docs/guides/operations/failures.md promises a few seconds)."""
 
 import asyncio
 import time

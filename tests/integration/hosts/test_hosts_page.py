@@ -1,4 +1,4 @@
-"""Follows docs/operations/hosts.md and backup.md word for word, behind firewalls that allow only the listed ports."""
+"""Follows docs/guides/operations/hosts.md and backup.md, behind firewalls that allow only the listed ports."""
 
 import json
 import re
@@ -13,7 +13,7 @@ from tests.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("network-namespaces", "systemd")]
 
-HOSTS, BACKUP = "docs/operations/hosts.md", "docs/operations/backup.md"
+HOSTS, BACKUP = "docs/guides/operations/hosts.md", "docs/guides/operations/backup.md"
 PAGE = (ROOT / HOSTS).read_text(encoding="utf-8")
 PORTS = {source: re.findall(rf"^\| (\d+) \| {source} \|", PAGE, re.MULTILINE) for source in ("clients", "nodes")}
 COMPOSE_COMMANDS = dict(re.findall(r"^\| `(systemctl .*)` \| `(.*)` \|$", PAGE, re.MULTILINE))

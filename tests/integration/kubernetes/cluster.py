@@ -1,4 +1,4 @@
-"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow docs/kubernetes.md."""
+"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow docs/guides/kubernetes.md."""
 
 import os
 import re
@@ -27,7 +27,7 @@ from tests.needs import find_program
 from tests.timeouts import LIMIT_S, LONG_LEASE
 from tests.tracked import ROOT
 
-PAGE = ROOT / "docs/kubernetes.md"
+PAGE = ROOT / "docs/guides/kubernetes.md"
 MANIFESTS = "deploy/kubernetes"
 BLOCK = re.compile(r"^```(sh|yaml)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 SYNC_PAUSE_S = 0.25

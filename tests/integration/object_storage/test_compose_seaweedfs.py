@@ -1,4 +1,4 @@
-"""Runs the commands that docs/OPERATIONS.md gives for docker-compose.backup.yml."""
+"""Runs the commands that docs/guides/compose.md gives for deploy/compose/backup.yml."""
 
 import os
 import subprocess
@@ -35,8 +35,8 @@ for url in "http://seaweedfs:8333/ottla", "http://seaweedfs:8888/buckets":
 def test_the_backup_survives_the_loss_of_all_volumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SEAWEEDFS_DATA", str(tmp_path / "backups"))
     (tmp_path / "seaweedfs.yml").write_text(LOCAL_SEAWEEDFS, encoding="utf-8")
-    files = [ROOT / "docker-compose.backup.yml", tmp_path / "seaweedfs.yml"]
-    (script,) = blocks("docs/OPERATIONS.md", "Backups with Docker compose", "sh")
+    files = [ROOT / "deploy/compose/backup.yml", tmp_path / "seaweedfs.yml"]
+    (script,) = blocks("docs/guides/compose.md", "Backups with Docker compose", "sh")
     with removed_afterwards(Compose("ottla-seaweedfs", "127.0.0.49", overrides=files)) as compose:
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
         environment = {**os.environ, "OTTLA_HOST": compose.host}

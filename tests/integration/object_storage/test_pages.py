@@ -1,4 +1,4 @@
-"""Runs the commands of docs/backup.md and docs/tiered-storage.md, with a folder as the store."""
+"""Runs the commands of docs/guides/backup.md and docs/guides/tiered-storage.md, with a folder as the store."""
 
 import json
 import os
@@ -49,7 +49,7 @@ def get(cluster: LocalCluster, path: str) -> str:
 
 def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
     def follow(heading: str) -> str:
-        return shell(cluster, "".join(blocks("docs/backup.md", heading, "sh")))
+        return shell(cluster, "".join(blocks("docs/guides/backup.md", heading, "sh")))
 
     assert "is intact" in follow("Try it")
     assert "ottla_backup_interval_seconds 300" in get(cluster, "/metrics")
@@ -68,7 +68,7 @@ def test_backup_page(cluster: LocalCluster, ottla: Ottla) -> None:
 
 
 def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
-    write, read = blocks("docs/tiered-storage.md", "Try it", "sh")
+    write, read = blocks("docs/guides/tiered-storage.md", "Try it", "sh")
     shell(cluster, write)
     until(lambda: ottla("topics describe clicks --json").facts[0]["partitions"][0]["storage"]["size_bytes"] == 0)
     output = shell(cluster, read)
@@ -88,7 +88,7 @@ def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
     assert last.name in verified.err
     until(lambda: "`ottla backup accept-loss`" in ottla("cluster check").err)
     assert ottla("backup status").code == ottla("backup accept-loss", stdin="n\n").code == 1
-    (command,) = blocks("docs/backup.md", "Effects and failures", "sh")
+    (command,) = blocks("docs/guides/backup.md", "Effects and failures", "sh")
     assert shell(cluster, f"echo y | {command}").strip() == "accepted 1 loss"
     assert [
         ottla(command).code for command in ("backup create", "backup verify", "backup status", "cluster check")

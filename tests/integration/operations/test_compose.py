@@ -106,7 +106,7 @@ def test_the_console_names_addresses_that_a_browser_reaches(compose: Compose) ->
         assert b"/static/app.js" in get(url)
         assert get(f"{url}/static/vendor/preact.js")
         assert url.encode() in compose("logs")
-    lab = Compose(PROJECT, overrides=[ROOT / "docker-compose.lab.yml"])
+    lab = Compose(PROJECT, overrides=[ROOT / "deploy/compose/lab.yml"])
     assert lab("config").count(b"OTTLA_LAB_ENABLE") >= 3
 
 
@@ -169,7 +169,7 @@ def test_one_variable_opens_the_cluster_to_its_network(compose: Compose) -> None
 
 def test_the_monitoring_file_goes_with_the_other(compose: Compose) -> None:
     """The images are third-party. Other tests check their configuration files with a real Prometheus."""
-    both = ("-f", str(ROOT / "docker-compose.monitoring.yml"), "config")
+    both = ("-f", str(ROOT / "deploy/compose/monitoring.yml"), "config")
     names = set(compose(*both, "--services").decode().split())
     # Some releases of compose also list the nodes that start only on request.
     assert names - {"node4", "node5"} == {"node1", "node2", "node3", "prometheus", "grafana"}

@@ -1,4 +1,4 @@
-"""Runs the compose commands of docs/operations/backup.md on the secure cluster."""
+"""Runs the compose commands of docs/guides/operations/backup.md on the secure cluster."""
 
 import asyncio
 import os
@@ -18,7 +18,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker")]
 
 def follow(compose: Compose, heading: str, folder: Path) -> None:
     """Run a section's commands, and wait until the cluster serves."""
-    (script,) = blocks("docs/operations/backup.md", heading, "sh")
+    (script,) = blocks("docs/guides/operations/backup.md", heading, "sh")
     command = ["bash", "-ec", script.replace("docker compose", compose.command)]
     environment = {**os.environ, "OTTLA_HOST": compose.host}
     subprocess.run(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, timeout=COMMAND_S, check=True)
@@ -33,7 +33,7 @@ def until_serving(compose: Compose) -> None:
 def test_a_restored_cluster_has_its_records_and_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clients, earlier_clients = tmp_path / "clients", tmp_path / "earlier-clients"
     monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
-    secure = [ROOT / "docker-compose.secure.yml"]
+    secure = [ROOT / "deploy/compose/secure.yml"]
     with removed_afterwards(Compose("ottla-backup", "127.0.0.37", overrides=secure)) as compose:
         compose("up", "-d")
         until_serving(compose)

@@ -1,4 +1,4 @@
-"""docker-compose.secure.yml: one command gives a secure cluster, and the host gets the files to connect."""
+"""deploy/compose/secure.yml: one command gives a secure cluster, and the host gets the files to connect."""
 
 import asyncio
 import json
@@ -23,7 +23,7 @@ from tests.timeouts import LIMIT_S
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 
 HOST = "127.0.0.29"
-SECURE = ROOT / "docker-compose.secure.yml"
+SECURE = ROOT / "deploy/compose/secure.yml"
 PROMETHEUS = shutil.which("prometheus")
 # Tests cannot pull images. This machine's Prometheus runs with the user, the secret and the volumes of the real one.
 LOCAL_PROMETHEUS = f"""
@@ -53,7 +53,7 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
     clients = tmp_path / "clients"
     monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
     (tmp_path / "prometheus.yml").write_text(LOCAL_PROMETHEUS, encoding="utf-8")
-    files = [ROOT / "docker-compose.monitoring.yml", SECURE, tmp_path / "prometheus.yml"]
+    files = [ROOT / "deploy/compose/monitoring.yml", SECURE, tmp_path / "prometheus.yml"]
     with removed_afterwards(Compose("ottla-secure", HOST, overrides=files)) as compose:
         compose("up", "-d", "users", *(["prometheus"] if PROMETHEUS else []))
         asyncio.run(compose.until("healthy", (1, 2, 3)))

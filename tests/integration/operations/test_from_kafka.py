@@ -1,4 +1,4 @@
-"""The compose file of docs/from-kafka.md, which is Apache's example moved to Ottla."""
+"""The compose file of docs/start/from-kafka.md, which is Apache's example moved to Ottla."""
 
 import random
 import re
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.
 
 
 def test_the_compose_file_of_the_page_serves_kafka_clients(tmp_path: Path) -> None:
-    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/from-kafka.md").read_text("utf-8"), re.DOTALL)
+    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/start/from-kafka.md").read_text("utf-8"), re.DOTALL)
     base_port = free_base_port(3, random.Random())
     for node, port in enumerate(("29092", "39092", "49092"), 1):
         text = text.replace(port, str(base_port + node))

@@ -1,4 +1,4 @@
-"""A cluster of an older release gets logins and ACLs, as docs/authentication.md describes it."""
+"""A cluster of an older release gets logins and ACLs, as docs/guides/authentication.md describes it."""
 
 import asyncio
 import subprocess

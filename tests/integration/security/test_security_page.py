@@ -1,4 +1,4 @@
-"""Runs the quick start of docs/security.md in a shell, and then the other pages' examples for a secure cluster."""
+"""Runs the quick start of docs/guides/security.md, and then the other pages' examples for a secure cluster."""
 
 import json
 import os
@@ -93,7 +93,7 @@ def terminal(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Terminal]:
     """The state after the quick start, whose commands must print what the page shows."""
     made = Terminal(tmp_path_factory.mktemp("page"))
     try:
-        for step in "".join(blocks("docs/security.md", "Quick start", "console")).split("$ ")[1:]:
+        for step in "".join(blocks("docs/guides/security.md", "Quick start", "console")).split("$ ")[1:]:
             line, _, shown = step.partition("\n")
             output = made.run(line, int(shown.startswith(REFUSALS)))
             print(f"$ {line}\n{output}", end="")
@@ -123,7 +123,7 @@ def test_only_the_owner_can_read_secrets_and_no_log_has_them(terminal: Terminal)
     ("page", "language"), [("python", "py"), ("kafka", "python"), ("grpc", "python"), ("grpc", "bash")]
 )
 def test_the_example_of_a_page_sends_a_record(terminal: Terminal, page: str, language: str) -> None:
-    (code,) = blocks(f"docs/{page}.md", "TLS and logins", language)
+    (code,) = blocks(f"docs/guides/{page}.md", "TLS and logins", language)
     before = terminal.records()
     terminal.run(code) if language == "bash" else terminal.run(f"'{sys.executable}' -", stdin=code)
     assert terminal.records() == before + 1
@@ -132,7 +132,7 @@ def test_the_example_of_a_page_sends_a_record(terminal: Terminal, page: str, lan
 def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) -> None:
     terminal.run("ottla new billing && cp billing/app.py .")
     (commands,) = blocks(str(terminal.folder / "billing" / "README.md"), "On a secure cluster", "")
-    assert blocks("docs/handlers/operations.md", "On a secure cluster", "") == [commands]
+    assert blocks("docs/guides/handlers/operations.md", "On a secure cluster", "") == [commands]
     *preparations, start = commands.splitlines()
     for line in preparations:
         terminal.run(line)
@@ -158,9 +158,9 @@ def test_a_new_service_runs_with_the_rights_of_its_readme(terminal: Terminal) ->
 def test_prometheus_logs_in(terminal: Terminal) -> None:
     cluster = terminal.cluster
     terminal.run("mkdir login && cp ottla-data/certs/ca.pem login && echo a-long-password > login/password")
-    for line in blocks("docs/security.md", "Prometheus", "")[-1].splitlines():
+    for line in blocks("docs/guides/security.md", "Prometheus", "")[-1].splitlines():
         terminal.run(line)
-    config = (ROOT / "monitoring" / "prometheus.secure.yml").read_text(encoding="utf-8").replace("15s", "1s")
+    config = (ROOT / "deploy/monitoring" / "prometheus.secure.yml").read_text(encoding="utf-8").replace("15s", "1s")
     for node in cluster.nodes:
         config = config.replace(f"node{node.node_id}:8080", node.http)
     prometheus = Prometheus(terminal.folder, config)

@@ -1,4 +1,4 @@
-"""The bugs R1 to R13 of other Raft implementations (docs/bugs.md)."""
+"""The bugs R1 to R13 of other Raft implementations (docs/contributing/bugs.md)."""
 
 from itertools import product
 

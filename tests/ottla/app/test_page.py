@@ -1,4 +1,4 @@
-"""docs/handlers.md and docs/handlers/ do what they say: each page's blocks are one program, and its tests pass."""
+"""The guides on handlers do what they say: each page's blocks are one program, and its tests pass."""
 
 import re
 from pathlib import Path
@@ -9,7 +9,10 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-PAGES = [ROOT / "docs/handlers.md", *sorted(page for page in ROOT.glob("docs/handlers/*.md") if page.stem != "django")]
+PAGES = [
+    ROOT / "docs/guides/handlers.md",
+    *sorted(page for page in ROOT.glob("docs/guides/handlers/*.md") if page.stem != "django"),
+]
 """The blocks of django.md are the files of a project, which tests/ottla/django runs."""
 TEST = re.compile(r"^def test_", re.MULTILINE)
 

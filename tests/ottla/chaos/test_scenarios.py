@@ -99,7 +99,7 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
-    page = (ROOT / "docs" / "chaos.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/guides/chaos.md").read_text(encoding="utf-8")
     tables = (
         ChaosScenario,
         Workload,

@@ -21,7 +21,7 @@ from tests.ottla.cli.conftest import Ottla
 
 pytestmark = pytest.mark.level("nightly")
 
-DOCS = Path(__file__).parents[3] / "docs"
+DOCS = Path(__file__).parents[3] / "docs/guides"
 PAGE = "".join((DOCS / name).read_text(encoding="utf-8") for name in ("authorization.md", "quotas.md"))
 
 

@@ -1,4 +1,4 @@
-"""`ottla certs`, with the commands of docs/tls.md."""
+"""`ottla certs`, with the commands of docs/guides/tls.md."""
 
 import json
 import re
@@ -18,7 +18,7 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.node_config import load
 from tests.certificates import certificate_in, new_certificates
 
-PAGE = (Path(__file__).parents[3] / "docs" / "tls.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[3] / "docs/guides/tls.md").read_text(encoding="utf-8")
 
 
 def certs(line: str) -> Result:

@@ -1,4 +1,4 @@
-"""Runs every `ottla` command of docs/OPERATIONS.md and docs/operations/ verbatim, in the order of a cluster's life."""
+"""Runs every `ottla` command of the guides on compose and operations verbatim, in the order of a cluster's life."""
 
 import asyncio
 import random
@@ -17,10 +17,14 @@ from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
-DOCS = Path(__file__).parents[3] / "docs"
+DOCS = Path(__file__).parents[3] / "docs/guides"
 # tests/integration/hosts, test_host_nodes.py and test_transactions.py run these pages.
 RUN_ELSEWHERE = {DOCS / "operations" / name for name in ("hosts.md", "backup.md", "cores.md", "transactions.md")}
-PAGES = [DOCS / "OPERATIONS.md", *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE)]
+PAGES = [
+    DOCS / "compose.md",
+    *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE),
+    DOCS.parent / "reference/logs.md",
+]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
 BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 

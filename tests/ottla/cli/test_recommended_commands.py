@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 from ottla.cli.main.program import app
 
 ROOT = Path(__file__).parents[3]
-SOURCES = ("cluster", "kraft", "storage", "records", "wire", "ottla")
+SOURCES = ("cluster", "kraft", "storage", "ottla")
 COMMAND = re.compile(r"`(ottla [^`]+)`")
 
 
@@ -190,7 +190,7 @@ def recommended() -> set[str]:
         for path in (ROOT / folder).rglob("*.py"):
             for text in _said(ast.parse(path.read_text(encoding="utf-8"))):
                 found.update(COMMAND.findall(text))
-    for path in (ROOT / "monitoring").rglob("*.yml"):
+    for path in (ROOT / "deploy/monitoring").rglob("*.yml"):
         text = re.sub(r"{{[^}]*}}", "{}", path.read_text(encoding="utf-8"))
         found.update(COMMAND.findall(text))
     return found

@@ -1,4 +1,4 @@
-"""Runs the commands of docs/operations/transactions.md."""
+"""Runs the commands of docs/guides/operations/transactions.md."""
 
 import random
 from collections.abc import Iterator

@@ -179,7 +179,7 @@ def test_the_page(
         assert result.exit_code == 0, result.output
         return re.sub(r"/[0-9a-f]{32}", "/", result.stdout)
 
-    page = (ROOT / "docs/large-values.md").read_text("utf-8")
+    page = (ROOT / "docs/guides/large-values.md").read_text("utf-8")
     create, program, expire, consume, printed = re.findall(r"```\w+\n(.*?)```", page, re.DOTALL)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("OTTLA_BOOTSTRAP", ottla_cluster.grpc)

@@ -1,4 +1,4 @@
-"""The project of docs/handlers/django.md passes its tests, and those in `project_tests.py`.
+"""The project of docs/guides/handlers/django.md passes its tests, and those in `project_tests.py`.
 
 Django's settings are global, so the project runs in a process of its own.
 """
@@ -52,7 +52,7 @@ def project(tmp_path: Path, url: str) -> Path:
         "ROOT_URLCONF": "shop.urls",
         "SECRET_KEY": "test",
     }
-    page = (ROOT / "docs/handlers/django.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/guides/handlers/django.md").read_text(encoding="utf-8")
     files = FILES | dict(re.findall(r"```python\n# (\S+)\n(.*?)```", page, re.DOTALL))
     files["shop/settings.py"] = "\n".join(f"{name} = {value!r}" for name, value in settings.items())
     (tmp_path / "shop").mkdir()

@@ -15,7 +15,7 @@ from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoo
 from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from ottla.wire.messages.produce import ProduceRequest, ProduceResponse
 from ottla.wire.schema import KafkaMessage, Response
-from tests.wire.samples import sample
+from tests.ottla.wire.samples import sample
 
 CODE = ErrorCode.COORDINATOR_NOT_AVAILABLE
 REFUSED = [each for each in ApiKey if each not in (*LEFT_ALONE, ApiKey.METADATA)]

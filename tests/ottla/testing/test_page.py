@@ -1,4 +1,4 @@
-"""docs/testing-your-app.md does what it says: every block is a test file, or a script."""
+"""docs/guides/testing-your-app.md does what it says: every block is a test file, or a script."""
 
 import re
 
@@ -8,7 +8,9 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-BLOCKS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/testing-your-app.md").read_text(encoding="utf-8"), re.DOTALL)
+BLOCKS = re.findall(
+    r"```python\n(.*?)```", (ROOT / "docs/guides/testing-your-app.md").read_text(encoding="utf-8"), re.DOTALL
+)
 
 
 def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:

@@ -1,4 +1,4 @@
-"""Transactions on whole brokers, in the situations in which other systems had bugs (X1 to X13 in docs/bugs.md)."""
+"""Transactions on whole brokers, where other systems had bugs (X1 to X13 in docs/contributing/bugs.md)."""
 
 import asyncio
 import copy

@@ -1,4 +1,4 @@
-# The two jobs of monitoring/prometheus.yml, with the labels that the alerts and the dashboard expect.
+# The two jobs of deploy/monitoring/prometheus.yml, with the labels that the alerts and the dashboard expect.
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:

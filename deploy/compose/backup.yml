@@ -1,0 +1,53 @@
+# Adds SeaweedFS, an S3 server, to the cluster of docker-compose.yml, for backups and tiered storage:
+#   docker compose -f docker-compose.yml -f deploy/compose/backup.yml up -d
+# Its objects are in ./ottla-backups, or in the folder in SEAWEEDFS_DATA, so `docker compose down -v` keeps them.
+# Only the nodes and this machine's programs can reach it. SEAWEEDFS_SECRET replaces its well-known secret.
+# For a secure cluster, add -f deploy/compose/secure.yml as the last file.
+version: "3.4"
+
+x-credentials: &credentials
+  AWS_ACCESS_KEY_ID: ottla
+  AWS_SECRET_ACCESS_KEY: ${SEAWEEDFS_SECRET:-ottla-backups}
+
+# A node starts and serves without the store, so it has no `depends_on`.
+x-backed-up-node: &backed-up-node
+  networks: [default, backups]
+  environment:
+    <<: *credentials
+    AWS_ENDPOINT_URL: http://seaweedfs:8333
+    # SeaweedFS creates the bucket with the first write.
+    OTTLA_REMOTE_STORAGE_URL: s3://ottla
+
+services:
+  seaweedfs:
+    image: chrislusf/seaweedfs:4.18
+    restart: unless-stopped
+    # The files contain all records and the password hashes, so only root may read them.
+    entrypoint: [sh, -c, 'umask 077 && exec weed "$$@"', weed]
+    command:
+      - server
+      - -dir=/data
+      - -master.peers=none
+      - -master.volumeSizeLimitMB=256
+      - -volume.max=0
+      - -volume.preStopSeconds=0
+      # The services behind the S3 server have no authentication.
+      - -ip=127.0.0.1
+      - -s3
+      - -s3.ip.bind=0.0.0.0
+      - -s3.port.iceberg=0
+    environment: *credentials
+    networks: [backups]
+    volumes: ["${SEAWEEDFS_DATA:-./ottla-backups}:/data"]
+    logging:
+      driver: json-file
+      options: {max-size: 10m, max-file: "5"}
+  node1: *backed-up-node
+  node2: *backed-up-node
+  node3: *backed-up-node
+  node4: *backed-up-node
+  node5: *backed-up-node
+
+networks:
+  backups:
+    internal: true

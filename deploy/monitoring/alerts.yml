@@ -1,0 +1,204 @@
+# Alerts. docs/guides/operations/monitoring.md describes what to do about each.
+groups:
+  - name: ottla
+    rules:
+      - alert: OttlaNodeDown
+        expr: up{job="ottla"} == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} does not respond"
+
+      - alert: OttlaNodeNotServing
+        expr: ottla_ready == 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} responds but does not serve clients: its /readyz names the reason"
+
+      # Only the node itself exports metrics of its disk, clock and open files.
+      - alert: OttlaNodeNotScraped
+        expr: max(ottla_cluster_http_nodes) > count(up{job="ottla"})
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has {{ $value }} nodes, and Prometheus does not scrape all of them"
+
+      # Every node exports these metrics. A disconnected node may have old values, hence `max`.
+      - alert: OttlaNoController
+        expr: max(ottla_cluster_controller) < 0 or absent(ottla_cluster_controller)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The cluster has no active controller: too few voters are up, or they cannot reach each other"
+
+      - alert: OttlaPartitionsOffline
+        expr: max(ottla_cluster_offline_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have no leader: they can be neither written nor read"
+
+      - alert: OttlaWritesRefused
+        expr: max(ottla_cluster_under_min_isr_partitions) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions have fewer in-sync replicas than min.insync.replicas: writes with acks=all fail"
+
+      - alert: OttlaUnderReplicated
+        expr: max(ottla_cluster_under_replicated_partitions) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions lack an in-sync replica: another failure may make them unavailable"
+
+      - alert: OttlaLogLost
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has lost a log because of a disk error"
+
+      - alert: OttlaUncleanElection
+        expr: max(increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m])) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "An unclean election may have lost acknowledged records"
+
+      - alert: OttlaStrayLogs
+        expr: ottla_stray_logs > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} stray logs with records that the topics lack: `ottla stray-logs list` shows them"
+
+      - alert: OttlaReplicaIsDamaged
+        expr: ottla_damaged_replicas > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged replicas that it has not repaired: `ottla cluster check` says why"
+
+      - alert: OttlaDiskFillsUp
+        expr: ottla_disk_free_bytes / ottla_disk_size_bytes < 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanizePercentage }} of its disk space left"
+
+      - alert: OttlaBrokerIsDegraded
+        expr: max by (broker, reason) (ottla_broker_degraded) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.broker }} is degraded ({{ $labels.reason }}): other nodes take over where they can"
+
+      - alert: OttlaClockIsWrong
+        expr: ottla_clock_offset_seconds != 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} differs from the others' by {{ $value | humanizeDuration }}"
+
+      - alert: OttlaGroupIsBehind
+        # The metric is missing for one scrape interval when another node takes over its export.
+        expr: max_over_time(kafka_consumergroup_group_max_lag_seconds[2m]) > 600
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value | humanizeDuration }} behind: `ottla groups describe {{ $labels.group }}` says why"
+
+      - alert: OttlaTransactionIsOld
+        expr: ottla_transactions_oldest_age_seconds > 600
+        labels: {severity: warning}
+        annotations:
+          summary: "A transaction has been open for {{ $value | humanizeDuration }}, and read_committed consumers wait for it: `ottla transactions list` names it"
+
+      - alert: OttlaTransactionHangs
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} have a transaction that does not time out: `ottla transactions find-hanging` names them"
+
+      - alert: OttlaHandlersFail
+        expr: max_over_time(ottla_consumergroup_outage[2m]) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The handlers of group {{ $labels.consumergroup }} fail for many keys, and pause: `ottla retries list {{ $labels.consumergroup }}` says why"
+
+      - alert: OttlaRetriesWait
+        expr: min_over_time(ottla_consumergroup_retries[30m]) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "Records of group {{ $labels.consumergroup }} have waited for retries for at least 20 minutes: `ottla retries list {{ $labels.consumergroup }}` says why"
+
+      # This metric is one of apps: `ottla run --http`.
+      - alert: OttlaDeadLetters
+        expr: sum by (group, handler) (increase(ottla_app_records_given_up_total[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.handler }} has given up records: `ottla dead-letters list {{ $labels.group }}` says why"
+
+      # A disconnected node does not learn of new restore points, hence `min`.
+      - alert: OttlaBackupIsOld
+        expr: min(ottla_backup_age_seconds) > clamp_min(3 * max(ottla_backup_interval_seconds), 60)
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has written no complete restore point for {{ $value | humanizeDuration }}: `ottla backup status` says why"
+
+      - alert: OttlaObjectStoreFails
+        expr: increase(ottla_object_store_failed_requests_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Requests of {{ $labels.instance }} to the object store keep failing: its log says why"
+
+      - alert: OttlaRemoteRecordsAreLost
+        expr: max(ottla_remote_losses) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Records are missing or damaged in the object store: `ottla backup status` names them"
+
+      - alert: OttlaObjectStoreJobFails
+        expr: increase(ottla_object_store_job_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "An object storage job of {{ $labels.instance }} has failed unexpectedly: its log says why"
+
+      - alert: OttlaNodeIsSlow
+        expr: histogram_quantile(0.9, sum by (instance, node, le) (rate(ottla_event_loop_delay_seconds_bucket[5m]))) > 0.25
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The event loop of {{ $labels.instance }} is delayed by {{ $value | humanizeDuration }}: the node needs more processor time"
+
+      - alert: OttlaFilesRunOut
+        expr: process_open_fds{job="ottla"} / process_max_fds{job="ottla"} > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its limit of open files"
+
+      - alert: OttlaCertificateExpires
+        expr: min by (instance, kind) (ottla_tls_expiry_days) < 30
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A {{ $labels.kind }} of {{ $labels.instance }} expires in {{ $value | humanize }} days: renew it"
+
+      - alert: OttlaCertificateNotReloaded
+        expr: max by (instance) (ottla_tls_outdated) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate files of {{ $labels.instance }} are invalid, and it would not start with them: its log says why"
+
+      - alert: OttlaMetricsIncomplete
+        expr: ottla_metrics_dropped_series > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} series are missing from the metrics: there are too many topics, partitions or groups"
