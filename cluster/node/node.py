@@ -350,7 +350,7 @@ def grpc_services(
         TransactionServices(broker.transaction_admin, broker.open_transactions, broker.clock),
         BackupServices(broker.object_storage, broker.authorizer),
     )
-    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.metadata)
+    groups = GrpcGroups(listener, broker.groups, broker.group_location, broker.transactions, broker.advertised_metadata)
     messaging = GrpcMessaging(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory, broker.lease),
@@ -366,6 +366,7 @@ def grpc_services(
 def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:
     """Collect what the Kafka listeners of a broker need. endpoints: its advertised listeners."""
     return KafkaServices(
+        lease=broker.lease,
         produce=broker.produce,
         fetch=broker.fetch,
         offsets=broker.offsets,

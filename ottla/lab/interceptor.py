@@ -58,6 +58,7 @@ class Interceptor:
         self._live = live
         self.produce: ProduceResponder = _Produce(node.produce, live)
         self.idle_polls: IdlePollResponder = _AllPolls()
+        self.lease_expired_s = node.lease_expired_s
         self.header = node.header
         self.api_versions = node.api_versions
         self.connection_lost = node.connection_lost

@@ -201,7 +201,7 @@ def _dispatcher() -> ApiDispatcher:
     )
     nobody: Any = SimpleNamespace(connection_lost=None, transaction=lambda *_, **__: None)
     produce_api = KafkaProduce(handler, MetadataCache(), quotas, nobody)
-    return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody)
+    return ApiDispatcher(produce_api, fetch, apis, MetadataCache(), nobody, lambda: 0)
 
 
 @cache

@@ -7,6 +7,7 @@ from typing import Any, Protocol
 import grpc.aio
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
+from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
@@ -25,7 +26,6 @@ from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
 from ottla.cluster.services.transactions import TransactionService
 from ottla.errors import OttlaError
-from ottla.kraft.metadata_cache import Metadata
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb
@@ -55,7 +55,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         groups: GroupService,
         location: CoordinatorLocator,
         transactions: TransactionService,
-        metadata: Metadata,
+        metadata: AdvertisedMetadata,
     ) -> None:
         self._listener = listener
         self._groups = groups
@@ -78,6 +78,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             await yield_budget.pause()
             lookup = self._transactions.coordinator(self._caller(context), transactional_id)
             await self._set_coordinator(response.coordinators.add(transactional_id=transactional_id), lookup)
+        response.stale = self._metadata.stale
         return response
 
     async def _set_coordinator(self, result: pb.FoundCoordinator, lookup: Awaitable[int]) -> None:

@@ -17,6 +17,7 @@ from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait
+from ottla.cluster.listeners.kafka.lost_cluster import closes_after_metadata, closes_at_find_coordinator
 from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
@@ -109,9 +110,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
     """
 
     __slots__ = (
-        "_fetch_due_s", "_id", "_input", "_muted", "_output", "_paced", "_queued", "_read_paused", "_received_ns",
-        "_running", "_slots", "_transport", "_write_paused", "active_s", "caller", "frames", "idle_poll", "listener",
-        "software",
+        "_fetch_due_s", "_id", "_input", "_muted", "_opened_s", "_output", "_paced", "_queued", "_read_paused",
+        "_received_ns", "_running", "_slots", "_transport", "_write_paused", "active_s", "caller", "frames",
+        "idle_poll", "listener", "software",
     )  # fmt: skip
 
     _is_barrier: ClassVar[Callable[[Any, memoryview], bool] | None] = None
@@ -134,7 +135,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Copies of the transport's flow control."""
         self._muted: asyncio.TimerHandle | None = None
         self._paced = False
-        self.active_s = self._fetch_due_s = 0.0
+        self.active_s = self._opened_s = self._fetch_due_s = 0.0
         self._received_ns = 0
         self.idle_poll: IdlePoll | None = None
         self.software = ""
@@ -178,7 +179,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         peer = transport.get_extra_info("peername")
         host = peer[0] if isinstance(peer, tuple) else "local"
         self.caller = self.caller._replace(principal=certified_principal(transport), host=host)
-        self.active_s = self.listener.now_s()
+        self.active_s = self._opened_s = self.listener.now_s()
         refusal = self.listener.admit(self)
         if refusal is not None:
             if self.listener.error_log.due(self.host, self.active_s) is not None:
@@ -451,16 +452,19 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return slot
 
     async def _serve(self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot) -> None:
+        dispatcher = self.listener.dispatcher
         pieces: Sequence[Buffer] = ()
         try:
             if header.api_key == ApiKey.FETCH and self._paced:
                 pieces = await self._paced_fetch(client, header, frame, slot)
             elif header.api_key == ApiKey.API_VERSIONS:
-                pieces, software = self.listener.dispatcher.api_versions(header, frame)
+                pieces, software = dispatcher.api_versions(header, frame)
                 self._paced = is_librdkafka(software)
                 self.software = f"{software.name[:SOFTWARE_MAX]} {software.version[:SOFTWARE_MAX]}".strip()
+            elif header.api_key == ApiKey.FIND_COORDINATOR and closes_at_find_coordinator(dispatcher.lease_expired_s()):
+                self.close_connection()
             else:
-                pieces = await self.listener.dispatcher.serve(client, header, frame, slot.mute)
+                pieces = await dispatcher.serve(client, header, frame, slot.mute)
         except WireError as error:
             self.refuse(str(error))
         except Exception:
@@ -469,6 +473,10 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self.close_connection()
         self._running -= 1
         slot.answer(pieces)
+        if header.api_key == ApiKey.METADATA and not self._slots:
+            age_s = self.listener.now_s() - self._opened_s
+            if closes_after_metadata(dispatcher.lease_expired_s(), age_s):
+                self.close_connection()
 
     async def _paced_fetch(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot

@@ -40,6 +40,11 @@ class RequestResponder(Protocol):
         """The handler of polls whose last result was empty."""
         ...
 
+    @property
+    def lease_expired_s(self) -> Callable[[], float]:
+        """Returns how long ago this node's lease has ended; 0 while it holds."""
+        ...
+
     def header(self, frame: memoryview) -> RequestHeader:
         """Decode a request's header. Raises WireError."""
         ...

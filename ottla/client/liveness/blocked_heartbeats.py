@@ -116,12 +116,11 @@ class BlockedHeartbeats:
         request = pb.FindCoordinatorRequest(group_ids=[group_id])
         for address in self._view.known_addresses:
             try:
-                (found,) = (
-                    self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S, metadata=self._login).coordinators
-                )
+                response = self._stub(address).FindCoordinator(request, timeout=TIMEOUT_S, metadata=self._login)
             except grpc.RpcError:
                 continue
-            if not found.HasField("error"):
+            (found,) = response.coordinators
+            if not (response.stale or found.HasField("error")):
                 return f"{found.host}:{found.port}"
         return None
 

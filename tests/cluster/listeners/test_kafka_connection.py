@@ -104,6 +104,7 @@ async def with_listener(
         dict([api(HeartbeatRequest, answer or at_once), *others]),
         metadata,
         SimpleNamespace(connection_lost=connection_lost),  # type: ignore[arg-type]
+        lambda: 0,
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.run_listener(dispatcher))

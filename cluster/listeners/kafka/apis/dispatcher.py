@@ -52,7 +52,9 @@ class ApiDispatcher:
         apis: Mapping[int, KafkaApi],
         metadata: Metadata,
         groups: KafkaGroups,
+        lease_expired_s: Callable[[], float],
     ) -> None:
+        self.lease_expired_s = lease_expired_s
         self.connection_lost = groups.connection_lost
         self._metadata = metadata
         self.produce = produce

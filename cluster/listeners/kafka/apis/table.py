@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from ottla.clock import Clock
+from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
 from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
@@ -131,6 +132,7 @@ class KafkaServices(NamedTuple):
     users: ScramUserService
     transactions: TransactionService
     markers: MarkerWriter
+    lease: BrokerLease
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
@@ -148,7 +150,7 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     groups = KafkaGroups(services.groups, services.clock)
     apis = guarded_apis(_apis(services, groups), services.authorizer, services.metadata)
     counted = {key: counting_errors(each, services.produce.traffic.errors) for key, each in apis.items()}
-    return ApiDispatcher(produce, fetch, counted, services.metadata, groups)
+    return ApiDispatcher(produce, fetch, counted, services.metadata, groups, lambda: services.lease.expired_ms / 1000)
 
 
 def _apis(services: KafkaServices, groups: KafkaGroups) -> Mapping[int, KafkaApi]:

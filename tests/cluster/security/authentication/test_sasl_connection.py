@@ -88,7 +88,7 @@ class SaslLab(LoginsLab):
         kinds: Any = {each.API_KEY: each for each in Request.__subclasses__()}
         apis = dict(api(kinds.get(key, HeartbeatRequest), Mock()) for key in MESSAGES)
         apis |= dict([api(HeartbeatRequest, self._heartbeat)])
-        self.dispatcher = ApiDispatcher(self.handlers, self.handlers, apis, self.metadata, self.handlers)
+        self.dispatcher = ApiDispatcher(self.handlers, self.handlers, apis, self.metadata, self.handlers, lambda: 0)
 
     async def _heartbeat(self, client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
         self.served.append(client.caller.principal)
