@@ -14,7 +14,7 @@ RUN cd /usr/share/ottla \
  && python3 -m venv /opt/ottla \
  && python3 -c 'import tomllib; project = tomllib.load(open("pyproject.toml", "rb"))["project"]; \
 extras = project["optional-dependencies"]; \
-print(*project["dependencies"], *extras["console"], *extras["object-storage"], sep="\n")' >requirements.txt \
+print(*project["dependencies"], *extras["chaos"], *extras["console"], *extras["object-storage"], sep="\n")' >requirements.txt \
  && pip install --no-cache-dir --quiet --constraint constraints.txt pip setuptools --requirement requirements.txt \
  && cd /opt/ottla/lib/python3*/site-packages \
  && rm -rf cel_expr_python/ext zstandard/_cffi.*.so

@@ -235,8 +235,9 @@ class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
     """The test saw an anomaly that no client operation shows, such as a node that ended by itself."""
 
     name: Literal[
-        "crash", "invariant", "no-recovery", "app-check", "unrepaired", "wrong-read", "wrong-restore", "judged-slow"
-    ]
+        "crash", "invariant", "no-recovery", "no-failover", "app-check", "unrepaired", "wrong-read", "wrong-restore",
+        "judged-slow",
+    ]  # fmt: skip
     text: str
 
 

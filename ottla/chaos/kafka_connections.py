@@ -5,7 +5,8 @@ from collections import defaultdict
 from typing import Protocol, TypeVar
 
 from ottla.client.errors import NoBrokerError
-from ottla.client.kafka.connection import BrokerConnection, connect
+from ottla.client.kafka.connection import BrokerConnection
+from ottla.client.kafka.login import connect_and_log_in
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Request, Response
 
@@ -28,7 +29,7 @@ class KafkaConnectionPool:
 
     def __init__(self, sockets: KafkaSockets | None = None) -> None:
         self.addresses: dict[int, str] = {}
-        self._connect = connect if sockets is None else sockets.connect_kafka
+        self._connect = connect_and_log_in if sockets is None else sockets.connect_kafka
         self._idle: dict[int, list[BrokerConnection]] = defaultdict(list)
 
     def disconnect(self) -> None:

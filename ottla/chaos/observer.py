@@ -132,6 +132,18 @@ class ClusterObserver:
         candidates = tuple(each for each in candidates if each in self._target.ids)
         return (rng.choice(candidates),) if candidates else ()
 
+    async def role_to_replace(self, node: int) -> str:
+        """Return a role that this node or no node has, such as "the controller"; "" if other nodes have them all."""
+        for partition, layout in self.layouts.items():
+            if layout.leader in (node, -1):
+                return f"the leader of partition {partition}"
+        if self._controller == node:
+            return "the controller"
+        with suppress(ClientError):
+            if await self._target.admin.coordinator(self._source(), self._group) != node:
+                return ""
+        return "the group coordinator"
+
     async def _look_up_role(self, role: str, rng: random.Random) -> int:
         admin, source = self._target.admin, self._source()
         if role == "coordinator":

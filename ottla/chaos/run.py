@@ -3,15 +3,19 @@
 import asyncio
 from collections.abc import Iterator, Mapping
 
+from msgspec.structs import replace
+
 from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.failover import KAFKA_DOWNTIME_S, OTTLA_DOWNTIME_S
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
-from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
+from ottla.chaos.faults.plan import count_in_time, plan_faults
 from ottla.chaos.faults.replicas import DamageReplica
+from ottla.chaos.faults.support import check_supported
 from ottla.chaos.final_checks import FinalChecks
-from ottla.chaos.history import ClientsReady, RunAborted, RunStarted
+from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
@@ -36,13 +40,11 @@ class ChaosRun:
     def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
         """topic: a name that is not in use; it also starts the names of the groups. Raises ChaosError."""
         assert scenario.seed is not None
-        if (scenario.simulator or scenario.features) and not isinstance(target, SimulatedTarget):
-            raise ChaosError(f"the scenario {scenario.name} has [simulator] or [[features]]: use `ottla simulate`")
         self.scenario = scenario
         self._target = target
         self._topic = topic
         self._plan = plan_faults(scenario, scenario.seed)
-        check_supported(self._plan, target)
+        check_supported(scenario, target)
         self.recorder = HistoryRecorder()
         large_records = scenario.simulator is not None and scenario.simulator.large_records
         self.clients = WorkloadClients(
@@ -73,6 +75,7 @@ class ChaosRun:
             try:
                 await target.open()
             finally:
+                self._set_downtime_limits()
                 watches = tuple(self._watches())
                 planned = count_in_time(self._plan, self.scenario)
                 recorder.record(
@@ -85,10 +88,24 @@ class ChaosRun:
         finally:
             await run_uncancelled(self._clean_up())
 
+    def _set_downtime_limits(self) -> None:
+        """Give a scenario that waits for failovers the limits that suit the cluster, unless it has its own."""
+        if any(fault.until_failover for fault in self._plan):
+            guarantees = self.scenario.guarantees
+            limit_s = guarantees.downtime_seconds or (OTTLA_DOWNTIME_S if self._target.is_ottla else KAFKA_DOWNTIME_S)
+            guarantees = replace(
+                guarantees,
+                downtime_seconds=limit_s,
+                read_downtime_seconds=guarantees.read_downtime_seconds or 2 * limit_s,
+            )
+            self.scenario = replace(self.scenario, guarantees=guarantees)
+
     def _watches(self) -> Iterator[str]:
         yield from (*self._target.watches, "no-recovery", *(self._app.watches if self._app else ()))
         if self.scenario.guarantees.no_slow_nodes and self._target.grpc:
             yield "judged-slow"
+        if any(fault.until_failover for fault in self._plan):
+            yield "no-failover"
         if self._storage.topics:
             yield "wrong-read"
         if self._restores is not None:
@@ -107,6 +124,9 @@ class ChaosRun:
             watching = [tasks.create_task(self._target.watch(self.recorder)), tasks.create_task(self.observer.run())]
             if "judged-slow" in self._watches():
                 watching.append(tasks.create_task(self.observer.report_slow_nodes()))
+            if (self.scenario.node_config or self.scenario.host_load) and not isinstance(self._target, OwnedTarget):
+                text = "The cluster was already running, so node_config and host_load were not applied."
+                self.recorder.record(WarningRaised(self.recorder.now(), text))
             await self._create_topic()
             self.phase = "starting clients"
             if self._app is not None:
@@ -140,7 +160,8 @@ class ChaosRun:
     async def _inject_faults(self, tasks: asyncio.TaskGroup) -> None:
         target = self._target
         disturbing = tasks.create_task(target.disturb()) if isinstance(target, SimulatedTarget) else None
-        if not await Nemesis(self.scenario, target, self.observer, self.recorder).inject_faults(self._plan):
+        nemesis = Nemesis(self.scenario, target, self.observer, self.recorder, clients=self.clients)
+        if not await nemesis.inject_faults(self._plan):
             raise ChaosError("the state of the nodes is unknown, so the log was not read")
         if disturbing is not None:
             disturbing.cancel()

@@ -186,8 +186,12 @@ class FaultRule(_Section, frozen=True):
     """Inject only one of the kinds on one of the roles, at a time that the seed decides."""
     lasting: bool = False
     """The fault begins in a healthy cluster, whose service must become normal again while the fault lasts."""
+    until_failover: bool = False
+    """After `seconds`, the fault goes on until other nodes have the node's roles and all clients are served again."""
 
     def __post_init__(self) -> None:
+        if self.until_failover and {"all", "host"} & {*self.roles}:
+            raise ValueError("a fault with until_failover needs a role of one node")
         if self.lasting and (self.seconds < LASTING_MIN_S or {"all", "host"} & {*self.roles}):
             raise ValueError(f"a lasting fault needs a role of one node, and seconds = {LASTING_MIN_S:g} or more")
         if self.amount is None:

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from ottla.chaos.checkers.verdict import Verdict, judge_history
 from ottla.chaos.clients.workload import WorkloadClients
-from ottla.chaos.faults.hardware import LinkFault, links_of
+from ottla.chaos.faults.hardware import HELD, LinkFault, links_of
 from ottla.chaos.faults.injection import FaultKind, Injection
-from ottla.chaos.faults.kinds import HELD, KINDS
+from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
 from ottla.chaos.faults.plan import FIRST_AT_S, plan_faults
 from ottla.chaos.history import ClientsReady, History, RunAborted, RunStarted

@@ -18,7 +18,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ERROR_MAX, AppFinished, AppRecordSent, ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import AppWorkload
-from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.targets.ports import ChaosTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.client.batches import Delivery
 from ottla.client.consumer import Consumer
@@ -34,10 +34,8 @@ class AppUnderTest:
 
     def __init__(self, workload: AppWorkload, target: ChaosTarget, seed: int, recorder: HistoryRecorder) -> None:
         """Raises ChaosError."""
-        if not isinstance(target, OwnedTarget):
-            raise ChaosError("an app uses its real topics and group: omit --bootstrap, --dir and --compose")
         self._workload = workload
-        self._target: ChaosTarget = target
+        self._target = target
         self._recorder = recorder
         self._file = AppFile(workload.file)
         self.watches = ("app-check",) if self._file.has_check else ()

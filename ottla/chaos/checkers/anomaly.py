@@ -34,6 +34,7 @@ CHECKS = {
     "unrepaired": "A damaged replica gets its records back without an operator.",
     "crash": "No node, app or client ends without a reason.",
     "invariant": "The internal state of the simulated brokers is consistent.",
+    "no-failover": "While a node has a fault with until_failover, other nodes take its roles and serve all clients.",
     "no-recovery": "All replicas get in sync again after the faults.",
     "slow-recovery": "Every client works again within recovery_seconds after a fault.",
     "no-adaptation": "Ten seconds after the start of a lasting fault, clients are served about as fast as before.",

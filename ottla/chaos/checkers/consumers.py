@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 
 from ottla.chaos.checkers.anomaly import Anomaly
-from ottla.chaos.checkers.host import host_delayed_recovery
+from ottla.chaos.checkers.host import host_delayed_wait
 from ottla.chaos.history import AssignOp, ClientStarted, CommitOp, History, PollOp, SendOp
 
 RETRIED_AFTER_S = 1.0
@@ -43,7 +43,7 @@ def check_consumers(history: History) -> Iterator[Anomaly]:
 
 def _unseen(history: History) -> Iterator[Anomaly]:
     sends = [each for each in history.of_type(SendOp) if each.status == "ok" and each.value in history.final_values]
-    is_delayed = host_delayed_recovery(history, history.end)
+    is_delayed = host_delayed_wait(history, history.end)
     for reader, times in first_deliveries(history).items():
         read_to: dict[int, int] = defaultdict(lambda: -1)
         for send in sends:

@@ -59,18 +59,24 @@ class _Wait(NamedTuple):
 
 def measure_downtime(history: History) -> list[ClientDowntime]:
     """Return the gaps of all clients. A producer waits from a send to its ack, a reader until it has the record."""
-    sends = [each for each in history.of_type(SendOp) if each.start >= history.ready_at]
+    sends = history.of_type(SendOp)
     faults = history.faults
     finals = history.of_type(FinalRead)
     waits: dict[tuple[bool, str, int], list[_Wait]] = defaultdict(list)
+
+    def add_wait(send: SendOp, client: str, end: float, *, reads: bool, succeeded: bool) -> None:
+        # The warm-up is not downtime. But a client that works through its backlog from that time is being served.
+        if end >= history.ready_at:
+            waits[reads, client, send.partition].append(_Wait(end, max(send.start, history.ready_at), succeeded))
+
     for send in sends:
-        waits[False, send.client, send.partition].append(_Wait(send.time, send.start, send.status == "ok"))
+        add_wait(send, send.client, send.time, reads=False, succeeded=send.status == "ok")
     for reader, times in first_deliveries(history).items():
         for send in sends:
             # No reader waits for a record that is lost.
             is_due = send.status == "ok" and (not finals or send.value in history.final_values)
             end = times.get(send.value, history.end if is_due else send.time)
-            waits[True, reader, send.partition].append(_Wait(end, send.start, send.value in times))
+            add_wait(send, reader, end, reads=True, succeeded=send.value in times)
     found = []
     for (reads, client, partition), own in sorted(waits.items()):
         own.sort()

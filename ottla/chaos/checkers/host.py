@@ -8,7 +8,7 @@ STALL_S = 0.5
 """Shorter stalls of the test's own process are normal."""
 LOAD_MAX = 2.0
 SAMPLE_S = 1.0
-RECOVERY_DELAY_SHARE = 0.1
+WAIT_DELAY_SHARE = 0.1
 
 
 def host_delay_s(history: History, start: float, end: float) -> float:
@@ -19,13 +19,13 @@ def host_delay_s(history: History, start: float, end: float) -> float:
     return max(stalled_s, (end - start) * (1 - 1 / load) if load > LOAD_MAX else 0.0)
 
 
-def host_delayed_recovery(history: History, end: float) -> bool:
-    """Return whether the host has cost a notable share of a wait for `recovery_seconds` that ended at a time.
+def host_delayed_wait(history: History, end: float, limit_s: float | None = None) -> bool:
+    """Return whether the host has cost a notable share of a wait without success. Default limit: `recovery_seconds`.
 
     The test cannot know how much longer the wait would have taken, and its own requests time out on such a host.
     """
-    limit_s = history.run.scenario.guarantees.recovery_seconds
-    return host_delay_s(history, end - limit_s, end) >= RECOVERY_DELAY_SHARE * limit_s
+    limit_s = limit_s or history.run.scenario.guarantees.recovery_seconds
+    return host_delay_s(history, end - limit_s, end) >= WAIT_DELAY_SHARE * limit_s
 
 
 def host_warnings(history: History) -> Iterator[str]:

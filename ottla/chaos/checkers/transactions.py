@@ -13,7 +13,7 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from ottla.chaos.checkers.anomaly import Anomaly
-from ottla.chaos.checkers.host import host_delayed_recovery
+from ottla.chaos.checkers.host import host_delayed_wait
 from ottla.chaos.history import (
     CommittedPollOp,
     DeleteRecordsOp,
@@ -134,7 +134,7 @@ class _TransactionChecker:
                 if write.value not in received:
                     stuck.add(write[:2])
                     text = f"{reader} did not reach {_describe(write)} in {finished_at - last.time:.0f} s"
-                    is_delayed = host_delayed_recovery(self._history, finished_at)
+                    is_delayed = host_delayed_wait(self._history, finished_at)
                     yield Anomaly("hanging-transaction", finished_at, text, (last,), is_delayed)
         latest = {(*write[:2], write.key): write.offset for write in self._log if write.key and write.value in received}
 

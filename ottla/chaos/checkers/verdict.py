@@ -11,7 +11,7 @@ from ottla.chaos.checkers.anomaly import CHECKS, Anomaly
 from ottla.chaos.checkers.consumers import check_consumers
 from ottla.chaos.checkers.downtime import ClientDowntime, Gap, check_downtime, measure_downtime
 from ottla.chaos.checkers.handlers import check_handlers
-from ottla.chaos.checkers.host import host_delayed_recovery, host_warnings
+from ottla.chaos.checkers.host import host_delayed_wait, host_warnings
 from ottla.chaos.checkers.linearizability import SearchLimitError, check_registers
 from ottla.chaos.checkers.log import check_log, sends_during_epoch_bumps
 from ottla.chaos.checkers.stability import check_leaders, check_throughput, undisturbed_rates
@@ -115,7 +115,9 @@ def judge_history(history: History) -> Verdict:
 
 def _observed_anomalies(history: History) -> Iterator[Anomaly]:
     for violation in history.of_type(ViolationObserved):
-        host_explains = violation.name == "no-recovery" and host_delayed_recovery(history, violation.time)
+        limit_s = history.run.scenario.guarantees.downtime_seconds if violation.name == "no-failover" else None
+        is_wait = violation.name in ("no-recovery", "no-failover")
+        host_explains = is_wait and host_delayed_wait(history, violation.time, limit_s)
         yield Anomaly(violation.name, violation.time, violation.text, (), host_explains)
 
 
@@ -200,6 +202,7 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         **{name: name in run.watches for name in ("crash", "invariant", "judged-slow")},
         **{name: name in run.watches and is_complete for name in ("wrong-read", "wrong-restore", "unrepaired")},
         "no-adaptation": any(fault.lasting for fault in history.faults),
+        "no-failover": "no-failover" in run.watches and bool(history.faults),
         "no-recovery": "no-recovery" in run.watches and is_complete,
         "downtime": bool(run.scenario.guarantees.downtime_seconds or run.scenario.guarantees.read_downtime_seconds),
         "availability": run.scenario.guarantees.availability > 0,

@@ -1,7 +1,7 @@
 """Faults of the network, disks and clocks. The requests of clients reach every node during all of them."""
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Literal
@@ -11,6 +11,7 @@ from ottla.chaos.faults.replicas import scrub_problem
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.scenario import ADAPTATION_S
 from ottla.chaos.targets.impairments import Impairment, ImpairmentKind
+from ottla.chaos.targets.ports import NetworkTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
 from ottla.lab.faults import both_ways
@@ -18,6 +19,7 @@ from ottla.lab.invariants.replicas import ALL_REPLICAS
 
 EFFECT_POLL_S, EFFECT_POLLS = 0.1, 150
 """A fault that has not affected anything yet is prolonged by up to 15 s."""
+HELD = "messages held back"
 
 LinkShape = Literal["all", "outgoing", "incoming", "one", "one-way", "bridge", "minority"]
 
@@ -25,7 +27,7 @@ LinkShape = Literal["all", "outgoing", "incoming", "one", "one-way", "bridge", "
 class HardwareFault(FaultKind):
     """Impairs the disk or the clock of nodes."""
 
-    needs_own_cluster = True
+    needs_own_cluster = can_wait_for_failover = True
 
     def __init__(self, kind: ImpairmentKind, effect: str, *amounts: float) -> None:
         """effect: describes the affected operations, {} is the amount. amounts: the seed chooses one of them."""
@@ -57,7 +59,7 @@ class HardwareFault(FaultKind):
         finally:
             target.impair(injection.number, [])
         hits = target.hits(injection.number)
-        links = ", ".join(f"{node}→{peer}" for node, peer in places if peer)
+        links = _arrows(places)
         return f"{self._effect.format(amount)}: {hits}{links and f' ({links})'}" if hits else ""
 
 
@@ -85,6 +87,32 @@ class LinkFault(HardwareFault):
             yield from links_of(self._shape, node, others)
 
 
+class NetworkPartition(LinkFault):
+    """Cuts links in both directions. Unlike other faults of links, this is also possible between containers."""
+
+    actions = ("cut-links",)
+    needs_own_cluster = False
+
+    def __init__(self, shape: LinkShape) -> None:
+        super().__init__(shape, "cut", HELD)
+
+    async def apply_fault(self, injection: Injection) -> str:
+        target = injection.target
+        if not isinstance(target, NetworkTarget):
+            return await super().apply_fault(injection)
+        links = sorted(set(self._places(injection)))
+        try:
+            await target.cut_links(injection.number, links)
+            silent_links, _ = await asyncio.gather(target.silent_links(links), injection.hold())
+        finally:
+            await target.cut_links(injection.number, [])
+        return f"connections timed out ({_arrows(silent_links)})" if silent_links else ""
+
+
+def _arrows(links: Sequence[tuple[int, int]]) -> str:
+    return ", ".join(f"{node}→{peer}" for node, peer in links if peer)
+
+
 def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, int]]:
     """Return the directed links that a fault of a node affects."""
     half = len(others) // 2
@@ -105,11 +133,11 @@ def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, 
             return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
 
 
-class CutFromBrokers(HardwareFault):
+class CutFromBrokers(NetworkPartition):
     """Cuts a node from all others but the controller, so that it keeps its lease."""
 
-    def __init__(self, effect: str) -> None:
-        super().__init__("cut", effect)
+    def __init__(self) -> None:
+        super().__init__("all")
 
     def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
         for node in injection.nodes:

@@ -7,11 +7,14 @@ from dataclasses import dataclass
 
 from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer
+from ottla.chaos.faults.failover import FailoverCheck
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+
+FAILOVER_POLL_S = 0.02
 
 
 @dataclass(frozen=True)
@@ -36,6 +39,8 @@ class Injection:
     overlap: bool
     damage: ReplicaDamage | None
     recorder: HistoryRecorder
+    failover: FailoverCheck | None = None
+    """Decides when a fault with `until_failover` ends."""
 
     @property
     def owned(self) -> OwnedTarget:
@@ -62,6 +67,11 @@ class Injection:
 
     async def hold(self, seconds: float | None = None) -> None:
         """Wait for the duration of the fault, or for `seconds`, unless the test is interrupted."""
+        if seconds is None and self.failover is not None:
+            earliest_end = self.recorder.now() + self.seconds
+            while not (self.interrupted.is_set() or await self.failover.has_ended(self.nodes[0], earliest_end)):
+                await self.hold(FAILOVER_POLL_S)
+            return
         with suppress(TimeoutError):
             async with asyncio.timeout(self.seconds if seconds is None else seconds):
                 await self.interrupted.wait()
@@ -82,6 +92,8 @@ class FaultKind:
     affects_all = False
     extends_test = False
     """The schedule of the other faults stands still until this exclusive fault has ended."""
+    can_wait_for_failover = False
+    """The fault is active during one call of `Injection.hold()`, so `until_failover` can prolong it."""
 
     async def apply_fault(self, injection: Injection) -> str:
         """Inject the fault, hold it and end it. Returns its observed effect, "" for none. Raises ChaosError."""

@@ -3,6 +3,7 @@
 from ottla.chaos.faults.administration import ChangeSettings, Reassign, RecreateTopic, RemoveVoter, TopicChurn
 from ottla.chaos.faults.data import FileDamage, LoseData
 from ottla.chaos.faults.hardware import (
+    HELD,
     ClockAtBoot,
     ClockAtOutage,
     CutFromBrokers,
@@ -11,6 +12,7 @@ from ottla.chaos.faults.hardware import (
     HardwareFaultWithRestart,
     LinkFault,
     MemoryPressure,
+    NetworkPartition,
     ReadErrors,
     ResponseFault,
 )
@@ -19,7 +21,6 @@ from ottla.chaos.faults.membership import LoseMajority, NewAddress
 from ottla.chaos.faults.processes import CpuPressure, ProcessFault, RollingRestart, Stalls
 from ottla.chaos.faults.replicas import DamageAtOutage, DamageAtRestart, Rot
 
-HELD = "messages held back"
 WRONG_CLOCK = "clock readings off by {:.0f} s"
 DAY_S = 86_400
 
@@ -33,14 +34,14 @@ KINDS: dict[str, FaultKind] = {
     "stalls": Stalls(),
     "memory-pressure": MemoryPressure(),
     "power-cut": ProcessFault("power-cut", "start"),
-    "isolate": LinkFault("all", "cut", HELD),
+    "isolate": NetworkPartition("all"),
     "isolate-outgoing": LinkFault("outgoing", "cut", HELD),
     "isolate-incoming": LinkFault("incoming", "cut", HELD),
-    "cut": LinkFault("one", "cut", HELD),
+    "cut": NetworkPartition("one"),
     "cut-one-way": LinkFault("one-way", "cut", HELD),
-    "cut-from-brokers": CutFromBrokers(HELD),
-    "bridge": LinkFault("bridge", "cut", HELD),
-    "minority": LinkFault("minority", "cut", HELD),
+    "cut-from-brokers": CutFromBrokers(),
+    "bridge": NetworkPartition("bridge"),
+    "minority": NetworkPartition("minority"),
     "slow": LinkFault("all", "delay", "messages delayed by {:g} s", 0.01, 0.05, 0.2),
     "throttle": LinkFault("all", "throttle", "messages limited to {:g} bytes/s", 2000, 20_000),
     "breaking-connections": LinkFault("all", "reset", "connections reset", 0.05, 0.3),

@@ -5,7 +5,9 @@ import random
 from collections.abc import Sequence
 from contextlib import suppress
 
+from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.failover import FailoverCheck
 from ottla.chaos.faults.injection import Injection
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.plan import PlannedFault
@@ -30,8 +32,12 @@ class Nemesis:
         *,
         stacks_faults: bool = False,
         first_number: int = 0,
+        clients: WorkloadClients | None = None,
     ) -> None:
-        """first_number: of its faults, if another nemesis has worked on the target before."""
+        """first_number: of its faults, if another nemesis has worked on the target before. clients: those that a fault
+        with `until_failover` waits for.
+        """
+        self._producers, self._readers = (clients.producers, clients.readers) if clients else ({}, {})
         self._first_number = first_number
         self._stacks_faults = stacks_faults
         self._scenario = scenario
@@ -66,7 +72,7 @@ class Nemesis:
                 continue
             await self._wait_until(began + fault.at)
             due, rng = self._recorder.now(), random.Random(fault.seed)
-            is_exclusive = fault.lasting or KINDS[fault.kind].is_exclusive or not self._scenario.overlap
+            is_exclusive = fault.is_exclusive or not self._scenario.overlap
             if (is_exclusive or was_exclusive) and not await self._recovers():
                 return
             was_exclusive = is_exclusive
@@ -100,6 +106,11 @@ class Nemesis:
 
     def _start_fault(self, number: int, fault: PlannedFault, nodes: tuple[int, ...], rng: random.Random) -> None:
         self._observer.faulty.update(dict.fromkeys(nodes, fault.kind))
+        failover = None
+        if fault.until_failover:
+            failover = FailoverCheck(
+                self._scenario, self._observer, self._recorder, producers=self._producers, readers=self._readers
+            )
         injection = Injection(
             number,
             nodes,
@@ -114,6 +125,7 @@ class Nemesis:
             self._scenario.overlap,
             fault.damage,
             self._recorder,
+            failover,
         )
         self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
 
@@ -144,6 +156,8 @@ class Nemesis:
         recorder, start, evidence = self._recorder, self._recorder.now(), ""
         try:
             evidence = await KINDS[fault.kind].apply_fault(injection)
+            if evidence and injection.failover is not None and injection.failover.outcome:
+                evidence += f"; {injection.failover.outcome}"
         except ChaosError as error:
             recorder.record(RunAborted(recorder.now(), str(error)))
             self._interrupted.set()

@@ -7,10 +7,9 @@ from typing import NamedTuple
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.data import LoseData
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.faults.membership import LoseMajority, NewAddress
+from ottla.chaos.faults.membership import LoseMajority
 from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.scenario import ChaosScenario, FaultRule, ReplicaDamage
-from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 
 FIRST_AT_S = 2.0
 
@@ -27,6 +26,12 @@ class PlannedFault(NamedTuple):
     files: str | None
     damage: ReplicaDamage | None
     lasting: bool
+    until_failover: bool
+
+    @property
+    def is_exclusive(self) -> bool:
+        """Whether the fault needs a healthy cluster, and overlaps with no other."""
+        return self.lasting or self.until_failover or KINDS[self.kind].is_exclusive
 
     @property
     def extends_test(self) -> bool:
@@ -45,6 +50,7 @@ class PlannedFault(NamedTuple):
             self.files,
             self.damage,
             lasting=self.lasting,
+            until_failover=self.until_failover,
         )
 
 
@@ -54,6 +60,8 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
     choices = [(rule, kind, role) for rule in scenario.faults for kind in rule.kinds for role in rule.roles]
     for rule, kind, role in choices:
         _check_choice(scenario, kind, role)
+        if rule.until_failover and not KINDS[kind].can_wait_for_failover:
+            raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
         if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
             raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/guides/chaos.md")
     for kind in scenario.simulator.idle_faults if scenario.simulator else ():
@@ -68,7 +76,16 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
         role = "all" if KINDS[kind].affects_all else role
         return PlannedFault(
-            round(at, 3), kind, role, seconds, own_seed, rule.amount, rule.files, rule.damage, rule.lasting
+            round(at, 3),
+            kind,
+            role,
+            seconds,
+            own_seed,
+            rule.amount,
+            rule.files,
+            rule.damage,
+            rule.lasting,
+            rule.until_failover,
         )
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None and not rule.once]
@@ -114,23 +131,3 @@ def _check_choice(scenario: ChaosScenario, kind: str, role: str) -> None:
     name, _, number = role.partition(":")
     if name != "node" and number and int(number) >= scenario.workload.partitions:
         raise ChaosError(f"the role {role} does not exist: use a partition below {scenario.workload.partitions}")
-
-
-def check_supported(plan: Sequence[PlannedFault], target: ChaosTarget) -> None:
-    """Raise ChaosError if a planned fault is not possible on a cluster."""
-    is_own = isinstance(target, OwnedTarget)
-    for name in dict.fromkeys(each.kind for each in plan):
-        if KINDS[name].needs_own_cluster and not is_own:
-            raise ChaosError(
-                f"the fault {name} needs a cluster that the test starts: omit --bootstrap, --dir and --compose, or "
-                "choose another scenario"
-            )
-        if missing := [each for each in KINDS[name].actions if each not in target.actions]:
-            advice = f"use --bootstrap with --hook '{missing[0]}=COMMAND'"
-            if is_own and name == "power-cut":
-                advice = "run the test as root on Linux with e2fsprogs and loop devices, or use `ottla simulate`"
-            elif name == "memory-pressure":
-                advice = "use real processes on Linux, or cpu-pressure, which causes similar stalls"
-            elif isinstance(KINDS[name], LoseMajority | NewAddress):
-                advice = "use `ottla simulate`"
-            raise ChaosError(f"the fault {name} is not available on {target.description}: {advice}")

@@ -17,6 +17,8 @@ RELEASE_S = 0.3
 class ProcessFault(FaultKind):
     """Takes nodes out with one action of the target, and brings them back with another."""
 
+    can_wait_for_failover = True
+
     def __init__(self, begin: str, end: str) -> None:
         self.actions = begin, end
 
@@ -41,6 +43,7 @@ class RollingRestart(ProcessFault):
     """Restarts the nodes one after the other, each when the one before is in sync again."""
 
     is_exclusive = affects_all = True
+    can_wait_for_failover = False
 
     async def apply_fault(self, injection: Injection) -> str:
         for node in injection.nodes:

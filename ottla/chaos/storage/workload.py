@@ -7,12 +7,11 @@ import random
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import suppress
 
-from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import StorageTopic, StorageWorkload
 from ottla.chaos.storage.written_topics import RETENTION_BYTES, Content, WrittenTopic, read_partition
-from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.chaos.targets.ports import ChaosTarget
 from ottla.client.admin import Admin
 from ottla.client.consumer import Consumer
 from ottla.client.errors import ClientError
@@ -39,10 +38,8 @@ class StorageClients:
     def __init__(
         self, workload: StorageWorkload | None, target: ChaosTarget, prefix: str, seed: int, recorder: HistoryRecorder
     ) -> None:
-        """prefix: starts the names of the topics and the group. Raises ChaosError."""
+        """prefix: starts the names of the topics and the group."""
         self._workload = workload or StorageWorkload()
-        if self._workload.topics and not isinstance(target, OwnedTarget):
-            raise ChaosError("[storage] needs a cluster that the test starts: omit --bootstrap, --dir and --compose")
         self._target = target
         self._recorder = recorder
         self._rng = random.Random(f"{seed} storage")

@@ -1,11 +1,22 @@
 """A chaos test's interface to a cluster. The interfaces after ChaosTarget are optional."""
 
 from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
 from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
+
+TargetType = Literal["simulator", "new", "compose", "hooks"]
+"""new: real processes that the test starts. hooks: any running cluster, with a shell command for each action."""
+_PROCESS_ACTIONS = frozenset({"kill", "stop", "start", "pause", "resume"})
+ACTIONS: dict[TargetType, frozenset[str]] = {
+    "compose": _PROCESS_ACTIONS | {"cut-links"},
+    "hooks": _PROCESS_ACTIONS | {"power-cut", "upgrade"},
+    "new": _PROCESS_ACTIONS | {"cut-links", "power-cut", "reclaim"},
+    "simulator": _PROCESS_ACTIONS | {"cut-links", "power-cut", "move", "recover"},
+}
+"""All that a type of target can do. A single target may lack a hook, or the rights for an action."""
 
 
 class PartitionLayout(NamedTuple):
@@ -48,10 +59,12 @@ class ChaosTarget(Protocol):
     """A cluster under test.
 
     grpc, kafka: bootstrap addresses; grpc may be empty. sockets: None for TCP. actions: those that `perform` supports,
-    and "reclaim" if that impairment exists. watches: the violations that `watch` records.
-    All but `actions` may be unknown before `open`.
+    and "reclaim" and "cut-links" if these faults are possible. watches: the violations that `watch` records.
+    All but `target_type` and `actions` may be unknown before `open`.
     """
 
+    target_type: TargetType
+    is_ottla: bool
     description: str
     ids: tuple[int, ...]
     grpc: str
@@ -91,6 +104,19 @@ class SharedTarget(Protocol):
 
     async def under_replicated_partitions(self) -> set[str]:
         """Return the partitions of all topics that have a replica outside their ISR. Raises ClientError."""
+        ...
+
+
+@runtime_checkable
+class NetworkTarget(Protocol):
+    """A cluster whose network can drop the packets between nodes. A link is a pair of node ids, the sender first."""
+
+    async def cut_links(self, fault: int, links: Sequence[tuple[int, int]]) -> None:
+        """Set the links that the fault with this number cuts. An empty list restores them. Raises ChaosError."""
+        ...
+
+    async def silent_links(self, links: Sequence[tuple[int, int]]) -> list[tuple[int, int]]:
+        """Return those links on which a new connection times out. Raises ChaosError."""
         ...
 
 

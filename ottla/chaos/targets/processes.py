@@ -25,7 +25,7 @@ from ottla.chaos.targets.client_proxy import PROXIED_FAULTS, ClientProxy
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
-from ottla.chaos.targets.ports import TargetAdmin
+from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
 from ottla.child_process import ChildProcess
 from ottla.concurrency import run_uncancelled
 from ottla.local.cluster import STOP_TIMEOUT_S
@@ -41,6 +41,8 @@ DISK_BYTES = 4 << 30
 class ProcessTarget:
     """Implements ChaosTarget and OwnedTarget."""
 
+    target_type: TargetType = "new"
+    is_ottla = True
     sockets: KafkaSockets | None = None
     watches: tuple[str, ...] = ("crash",)
 
@@ -49,9 +51,9 @@ class ProcessTarget:
         self._scenario = scenario
         self._out = out
         cuts_power = any("power-cut" in rule.kinds for rule in scenario.faults) and can_mount()
-        self.actions = frozenset({*SIGNALS, "start", *(["power-cut"] if cuts_power else [])})
-        if sys.platform == "linux":
-            self.actions |= {"reclaim"}
+        self.actions = ACTIONS[self.target_type] - (set() if cuts_power else {"power-cut"})
+        if sys.platform != "linux":
+            self.actions -= {"reclaim"}
         self._disks: dict[int, LossyFileSystem] = {}
         self.description = f"{scenario.nodes} Ottla processes"
         self.ids = tuple(range(1, scenario.nodes + 1))

@@ -11,7 +11,7 @@ from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, SimulatorOptions
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
-from ottla.chaos.targets.ports import PartitionLayout, TargetAdmin
+from ottla.chaos.targets.ports import ACTIONS, PartitionLayout, TargetAdmin, TargetType
 from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
 from ottla.client.cluster_view import ClusterView
@@ -84,7 +84,9 @@ class _ImpairedCluster(SimCluster):
 class SimulatedTarget:
     """Implements ChaosTarget and OwnedTarget. SDK clients that its task creates afterwards connect to it."""
 
-    actions = frozenset({"kill", "stop", "power-cut", "start", "pause", "resume", "move", "recover"})
+    target_type: TargetType = "simulator"
+    is_ottla = True
+    actions = ACTIONS[target_type]
     watches: tuple[str, ...] = ("crash", "invariant")
 
     def __init__(self, scenario: ChaosScenario, seed: int) -> None:

@@ -14,6 +14,7 @@ from ottla.chaos.transactions import kafka_process
 from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
 from ottla.child_process import ChildProcess
 from ottla.client.errors import ClientError
+from ottla.lab.outside.brokers import Brokers
 
 REPLY_BYTES = 4096
 
@@ -24,16 +25,19 @@ class KafkaTransactionalProducer:
     def __init__(self, setup: ProcessorSetup) -> None:
         self._input = setup.client.topic, setup.partition
         # Without a connection to each broker, the library looks for a coordinator only twice a second.
-        common = SETTINGS | {"bootstrap.servers": setup.client.bootstrap, "enable.sparse.connections": False}
+        common = SETTINGS | Brokers(setup.client.bootstrap).librdkafka_settings() | {"enable.sparse.connections": False}
+        if "oauth_cb" in common:
+            raise ChaosError("the processor `kafka` cannot log in with a token: use a password or a certificate")
         timeout_ms = round(1000 * setup.workload.timeout_seconds)
         producer = common | {"transactional.id": setup.transactional_id, "transaction.timeout.ms": timeout_ms}
         consumer = common | {"group.id": setup.client.group, "enable.auto.commit": False}
-        arguments = json.dumps([producer, consumer, CALL_TIMEOUT_S])
-        self._process = ChildProcess.spawn("-P", kafka_process.__file__, arguments)
+        # Not on the command line, where other users could read a password.
+        self._settings = producer, consumer
+        self._process = ChildProcess.spawn("-P", kafka_process.__file__, str(CALL_TIMEOUT_S))
         self._process.connection.setblocking(False)
 
     async def connect(self) -> None:
-        await self._call("connect")
+        await self._call("connect", *self._settings)
 
     async def kill(self) -> None:
         with self._process.connection:

@@ -20,12 +20,12 @@ _LOG.disabled = True
 
 
 class _Application:
-    def __init__(self, producer: dict[str, Any], consumer: dict[str, Any], timeout_s: float) -> None:
-        self._producer = Producer({**producer, "logger": _LOG})
-        self._consumer = Consumer(consumer)
+    def __init__(self, timeout_s: float) -> None:
         self._timeout_s = timeout_s
 
-    def connect(self) -> None:
+    def connect(self, producer: dict[str, Any], consumer: dict[str, Any]) -> None:
+        self._producer = Producer({**producer, "logger": _LOG})
+        self._consumer = Consumer(consumer)
         self._producer.init_transactions(self._timeout_s)
 
     def committed_offset(self, topic: str, partition: int) -> int:
@@ -62,7 +62,7 @@ class _Application:
 
 
 def _serve() -> None:
-    application, parent = _Application(*json.loads(sys.argv[1])), socket.socket(fileno=0)
+    application, parent = _Application(float(sys.argv[1])), socket.socket(fileno=0)
     with suppress(ConnectionError):
         for line in parent.makefile():
             method, *arguments = json.loads(line)

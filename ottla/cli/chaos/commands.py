@@ -9,6 +9,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
+import msgspec
 import typer
 
 from ottla.cli import common
@@ -21,6 +22,15 @@ if TYPE_CHECKING:
 
 EPILOG = "Exit codes: 0 pass; 1 fail; 2 wrong usage; 3 inconclusive; 130 interrupted."
 RUNNING = "A cluster that is already running"
+RUNS_ON = """
+Every scenario checks for lost, duplicated and reordered records, and that the cluster recovers after its faults.
+
+compose    the compose cluster: deploy/compose/chaos.yml, or --compose
+hooks      any running cluster, also Apache Kafka: --bootstrap with --hook, or --dir
+new        real processes that the test starts: `ottla chaos run NAME --nodes 3`
+simulator  virtual time: `ottla simulate NAME`"""
+IN_COMPOSE_VARIABLE = "CHAOS_IN_COMPOSE"
+"""deploy/compose/chaos.yml sets it."""
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -32,6 +42,15 @@ ScenarioName = Annotated[str, typer.Argument(help="A TOML file, or a name from `
 Minutes = Annotated[float | None, typer.Option(help="How long faults are injected. Default: as the scenario says.")]
 Seed = Annotated[int | None, typer.Option(help="Chooses the faults. Default: the scenario's, or a random one.")]
 NodeCount = Annotated[int | None, typer.Option(help="The size of a new cluster. Default: as the scenario says.")]
+MaxDowntime = Annotated[
+    float | None,
+    typer.Option(
+        parser=common.duration_s,
+        metavar="DURATION",
+        help="The test fails if a client waits longer, such as 5s. Default: as the scenario says. For `failover`, that "
+        "is 10s for producers and 20s for consumers with Ottla, and 60s and 120s with other brokers.",
+    ),
+]
 OUT_HELP = "The directory for report.html, verdict.json and junit.xml."
 
 
@@ -53,12 +72,19 @@ def _exit_codes() -> Iterator[None]:
         raise typer.Exit(3) from None
 
 
-def _seeded(name: str, seed: int | None, minutes: float | None, nodes: int | None) -> "ChaosScenario":
+def _seeded(
+    name: str, seed: int | None, minutes: float | None, nodes: int | None, max_downtime_s: float | None = None
+) -> "ChaosScenario":
     from ottla.chaos.scenario_files import load_scenario
 
-    if seed is None and load_scenario(name).seed is None:
+    scenario = load_scenario(name)
+    if seed is None and scenario.seed is None:
         seed = random.Random().randrange(10**6)
-    return load_scenario(name, seed=seed, seconds=minutes and minutes * 60, nodes=nodes)
+    guarantees = None
+    if max_downtime_s is not None:
+        limits = dict.fromkeys(("downtime_seconds", "read_downtime_seconds"), max_downtime_s)
+        guarantees = msgspec.to_builtins(scenario.guarantees) | limits
+    return load_scenario(name, seed=seed, seconds=minutes and minutes * 60, nodes=nodes, guarantees=guarantees)
 
 
 @app.command(epilog=EPILOG)
@@ -67,6 +93,7 @@ def run(
     minutes: Minutes = None,
     seed: Seed = None,
     nodes: NodeCount = None,
+    max_downtime: MaxDowntime = None,
     out: Annotated[Path, typer.Option(help=f"{OUT_HELP} It also gets history.jsonl.")] = Path("chaos-report"),
     folder: Annotated[
         Path | None, typer.Option("--dir", help="The directory of an `ottla local` cluster.", rich_help_panel=RUNNING)
@@ -89,9 +116,14 @@ def run(
     yes: Annotated[bool, typer.Option("--yes", help="Do not ask before the faults.", rich_help_panel=RUNNING)] = False,
     json: common.Json = False,
 ) -> None:
-    """Run a scenario on real processes. By default, it starts a cluster of its own and removes it afterwards."""
+    """Run a scenario on real processes.
+
+    By default, it starts a cluster of its own and removes it afterwards. In the container of deploy/compose/chaos.yml,
+    it tests the compose cluster, unless you pass --nodes.
+    """
     from ottla.chaos.errors import ChaosError
-    from ottla.chaos.targets.hooks import HookTarget, compose_target, local_target
+    from ottla.chaos.targets.compose import ComposeTarget
+    from ottla.chaos.targets.hooks import HookTarget, local_target
     from ottla.chaos.targets.processes import ProcessTarget
     from ottla.cli.chaos.real_run import confirm_faults, run_and_report
 
@@ -100,15 +132,17 @@ def run(
             raise ChaosError("choose one cluster: --nodes, --dir, --compose, or --bootstrap with --hook")
         if find_spec("confluent_kafka") is None:
             raise ChaosError("the Kafka clients of a test need confluent-kafka: pip install 'ottla[chaos]'")
-        # A cluster that this command starts has no security.
-        if os.environ.pop(ENVIRONMENT_VARIABLE, None) and (folder or compose or bootstrap):
-            raise ChaosError(f"chaos tests do not support clusters with TLS or logins: unset {ENVIRONMENT_VARIABLE}")
-        chosen = _seeded(scenario, seed, minutes, nodes)
+        chosen = _seeded(scenario, seed, minutes, nodes, max_downtime)
+        target: HookTarget | ComposeTarget
         if bootstrap:
             target = HookTarget(bootstrap, common.parse_assignments("--hook", hook or ()))
-        elif folder or compose:
-            target = local_target(folder) if folder else compose_target(compose)
+        elif folder:
+            target = local_target(folder)
+        elif compose or (os.environ.get(IN_COMPOSE_VARIABLE) and not nodes):
+            target = ComposeTarget(compose)
         else:
+            # A cluster that this command starts has no security.
+            os.environ.pop(ENVIRONMENT_VARIABLE, None)
             raise typer.Exit(run_and_report(chosen, ProcessTarget(chosen, out), out, json=json))
         confirm_faults(chosen, target, yes=yes)
         raise typer.Exit(run_and_report(chosen, target, out, json=json))
@@ -135,17 +169,21 @@ def scenarios(
     name: Annotated[str, typer.Argument(help="Print this scenario as TOML, to start your own from it.")] = "",
     json: common.Json = False,
 ) -> None:
-    """List the built-in scenarios, or print one."""
+    """List the built-in scenarios and where each can run, or print one."""
+    from ottla.chaos.faults.support import target_types
     from ottla.chaos.scenario_files import BUILT_IN, load_scenario, scenario_text
 
     with _exit_codes():
-        found = [load_scenario(each) for each in ([name] if name else BUILT_IN)]
+        listed = [load_scenario(each) for each in ([name] if name else BUILT_IN)]
     if json:
-        common.print_json(found)
+        common.print_json([msgspec.to_builtins(scenario) | {"runs_on": target_types(scenario)} for scenario in listed])
     elif name:
-        write_data(scenario_text(found[0]))
+        write_data(scenario_text(listed[0]))
     else:
-        common.print_table(("NAME", "DESCRIPTION"), [(each.name, each.description) for each in found])
+        listed.sort(key=lambda scenario: -len(target_types(scenario)))
+        rows = [(scenario.name, " ".join(target_types(scenario)), scenario.description) for scenario in listed]
+        common.print_table(("NAME", "RUNS ON", "DESCRIPTION"), rows)
+        echo(RUNS_ON)
 
 
 def simulate(

@@ -11,7 +11,8 @@ from pathlib import Path
 import typer
 
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.plan import check_supported, plan_faults
+from ottla.chaos.faults.plan import plan_faults
+from ottla.chaos.faults.support import check_supported
 from ottla.chaos.history import History, RunAborted, encode_events
 from ottla.chaos.host import describe_host, observe_host
 from ottla.chaos.report.files import HISTORY, clear_reports
@@ -29,11 +30,15 @@ INTERRUPTED = 130
 def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -> None:
     """Show the planned faults, and ask unless `yes`. Raises ChaosError if the user does not agree."""
     plan = plan_faults(scenario, scenario.seed or 0)
-    check_supported(plan, target)
-    lines = [f"  at {each.at:5.0f} s or later: {each.kind} on {each.role} for {each.seconds:g} s" for each in plan]
+    check_supported(scenario, target)
+    lines = [
+        f"  {', '.join(rule.kinds)} on {', '.join(rule.roles)}: "
+        + ("until the failover" if rule.until_failover else f"for {rule.seconds:g} s")
+        for rule in scenario.faults
+    ]
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
-    echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
+    echo("\n".join([f"Up to {len(plan)} faults on {target.description}:", *lines]), err=True)
     echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
     if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
         raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")

@@ -1,8 +1,8 @@
 """Connects to a Kafka listener with the TLS and the login of a client's configuration."""
 
 import ssl
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager, closing
+from collections.abc import AsyncIterator, Iterator
+from contextlib import ExitStack, asynccontextmanager, closing, contextmanager
 
 from ottla.client.errors import AuthenticationError, TlsError
 from ottla.client.kafka.connection import BrokerConnection, TlsAlertError, connect
@@ -21,19 +21,42 @@ async def logged_in(address: str) -> AsyncIterator[BrokerConnection]:
 
     Raises OSError, TlsError, AuthenticationError, ClientConfigError, and the errors of `BrokerConnection.call`.
     """
+    credentials = _default_credentials(address)
+    with _tls_errors(address, credentials), closing(await _open(address, credentials)) as connection:
+        yield connection
+
+
+async def connect_and_log_in(address: str) -> BrokerConnection:
+    """Open a connection that the caller closes. Otherwise the same as `logged_in`."""
+    credentials = _default_credentials(address)
+    with _tls_errors(address, credentials):
+        return await _open(address, credentials)
+
+
+def _default_credentials(address: str) -> ClientCredentials | None:
     config = default_config([address])
-    credentials = config.credentials() if config else None
+    return config.credentials() if config else None
+
+
+@contextmanager
+def _tls_errors(address: str, credentials: ClientCredentials | None) -> Iterator[None]:
     try:
-        with closing(await _connect(address, credentials)) as connection:
-            if credentials is not None and credentials.logs_in:
-                await _log_in(connection, address, credentials)
-            yield connection
+        yield
     except TlsAlertError:
         raise TlsError(needs_tls(address)) from None
     except ssl.SSLError as error:
         if credentials is not None and (problem := handshake_problem(address, error, credentials)):
             raise TlsError(problem) from None
         raise
+
+
+async def _open(address: str, credentials: ClientCredentials | None) -> BrokerConnection:
+    with ExitStack() as on_failure:
+        connection = on_failure.enter_context(closing(await _connect(address, credentials)))
+        if credentials is not None and credentials.logs_in:
+            await _log_in(connection, address, credentials)
+        on_failure.pop_all()
+    return connection
 
 
 async def _connect(address: str, credentials: ClientCredentials | None) -> BrokerConnection:

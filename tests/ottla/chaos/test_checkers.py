@@ -10,6 +10,7 @@ from ottla.chaos.history import (
     AppFinished,
     AppRecordSent,
     AssignOp,
+    ClientsReady,
     ClientStarted,
     CommitOp,
     ControllerObserved,
@@ -87,6 +88,7 @@ BAD: list[tuple[str, list[HistoryEvent]]] = [
     ("wrong-read", [*GOOD, ViolationObserved(1, "wrong-read", "")]),
     ("wrong-restore", [*GOOD, ViolationObserved(1, "wrong-restore", "")]),
     ("unrepaired", [*GOOD, ViolationObserved(1, "unrepaired", "")]),
+    ("no-failover", [*GOOD, ViolationObserved(1, "no-failover", "")]),
     ("judged-slow", [*GOOD, ViolationObserved(1, "judged-slow", "")]),
     ("no-adaptation", [*GOOD, LASTING_CUT, TransactionOp(19, 15, "processor", "commit", "fail", ())]),
     ("no-adaptation", [*SENDS, LASTING_CUT, send(15, "3d", took=3)]),
@@ -213,6 +215,13 @@ def test_the_first_rebalance_of_a_group_is_no_downtime(earlier: tuple[int, ...],
     member = [ClientStarted(0, "c", reads=True, group="g"), AssignOp(0, "c", earlier), AssignOp(8, "c", (0,))]
     verdict = judge_history(History([*member, *SENDS, poll(9, "0a 1b 2c"), kill(fault_s, fault_s + 1)]))
     assert sum(len(each.gaps) for each in verdict.downtime if each.client == "g") == gaps
+
+
+def test_a_backlog_from_the_warm_up_is_no_downtime() -> None:
+    sends = [send(start, f"{start}x{start}", took=5) for start in range(8)]
+    verdict = judge_history(History([*sends, ClientsReady(5)]))
+    assert verdict.longest_gap is not None
+    assert verdict.longest_gap.seconds == 1
 
 
 def test_throughput_counts_during_a_fault_once_the_failover_is_over() -> None:

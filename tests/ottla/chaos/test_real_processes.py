@@ -67,6 +67,14 @@ def test_records_that_an_isolated_leader_acknowledges_alone_are_found_lost(tmp_p
     assert verdict["checks"]["lost-write"] > 0
 
 
+def test_librdkafka_leaves_an_isolated_node(tmp_path: Path) -> None:
+    """With one partition, a client has a connection only to its leader."""
+    arguments = command(tmp_path, "isolate", 1, workload="partitions = 1\nproducers = ['kafka']\ngroups = [['kafka']]")
+    scenario = tmp_path / "test.toml"
+    scenario.write_text(f"{scenario.read_text()}until_failover = true\n[guarantees]\ndowntime_seconds = {LIMIT_S}\n")
+    assert verdict_of(arguments, 0)["checks"]["no-failover"] == 0
+
+
 @pytest.mark.needs("loop-devices")
 def test_a_power_cut_loses_nothing_and_leaves_no_mount(tmp_path: Path) -> None:
     verdict_of(command(tmp_path, "power-cut", 0.1), 0)

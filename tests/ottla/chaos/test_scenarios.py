@@ -11,7 +11,8 @@ from ottla.chaos.checkers.verdict import judge_history
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.hardware import links_of
 from ottla.chaos.faults.kinds import KINDS
-from ottla.chaos.faults.plan import check_supported, count_in_time, plan_faults
+from ottla.chaos.faults.plan import count_in_time, plan_faults
+from ottla.chaos.faults.support import check_supported, target_types
 from ottla.chaos.history import decode_history
 from ottla.chaos.run import ChaosRun
 from ottla.chaos.scenario import (
@@ -26,6 +27,7 @@ from ottla.chaos.scenario import (
     Workload,
 )
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
+from ottla.chaos.targets.hooks import HookTarget
 from ottla.chaos.targets.processes import ProcessTarget
 from tests.tracked import ROOT
 
@@ -52,6 +54,8 @@ def test_a_plan_can_be_written_as_a_scenario_with_the_same_plan(name: str) -> No
         ("[[faults]]\nkinds = ['slow']\namount = -1", "only clock faults"),
         ("[[faults]]\nkinds = ['kill']\nroles = ['transaction-leader']", "needs a transactional id"),
         ("[[faults]]\nkinds = ['cut']\nlasting = true", "seconds = 14 or more"),
+        ("[[faults]]\nkinds = ['kill']\nroles = ['all']\nuntil_failover = true", "a role of one node"),
+        ("[[faults]]\nkinds = ['stalls']\nuntil_failover = true", "cannot last until a failover"),
         ("[[faults]]\nkinds = ['rot']\ndamage = 'lose-folder'", "cannot cause the damage"),
         ("[[faults]]\nkinds = ['kill']\nroles = ['host']", "nodes that share hosts"),
         ("[[features]]\nname = 'a'\nchance = 0\nadds = { minutes = 3 }", "unknown field `minutes`"),
@@ -67,7 +71,30 @@ def test_an_invalid_scenario_is_refused_with_the_reason(text: str, message: str)
 def test_a_fault_of_the_simulator_is_refused_for_real_processes(kind: str, tmp_path: Path) -> None:
     scenario = ChaosScenario(faults=(FaultRule((kind,)),))
     with pytest.raises(ChaosError, match=f"{kind} is not available on 3 Ottla processes: use `ottla simulate`"):
-        check_supported(plan_faults(scenario, 0), ProcessTarget(scenario, tmp_path))
+        check_supported(scenario, ProcessTarget(scenario, tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [
+        ("failover", "compose hooks new simulator"),
+        ("network-partitions", "compose new simulator"),
+        ("power-loss", "hooks new simulator"),
+        ("handlers", "new simulator"),
+        ("random", "simulator"),
+    ],
+)
+def test_a_scenario_knows_where_it_can_run(name: str, expected: str) -> None:
+    assert " ".join(target_types(load_scenario(name))) == expected
+
+
+@pytest.mark.parametrize(
+    ("name", "advice"),
+    [("failover", "--hook 'pause=COMMAND'"), ("network-partitions", "isolate is not available .* a compose cluster")],
+)
+def test_a_refusal_says_what_would_work(name: str, advice: str) -> None:
+    with pytest.raises(ChaosError, match=advice):
+        check_supported(load_scenario(name), HookTarget("host:1", {"kill": "true", "start": "true"}))
 
 
 def test_faults_that_last_longer_than_their_interval_do_not_all_count_as_planned() -> None:

@@ -1,7 +1,9 @@
 """Chaos tests in the simulator."""
 
+import asyncio
 import json
 import os
+import re
 import subprocess
 import sys
 from fnmatch import fnmatch
@@ -13,6 +15,7 @@ import pytest
 from msgspec.structs import replace
 from typer.testing import CliRunner
 
+from ottla.chaos.clients.sdk import SdkWorkloadConsumer
 from ottla.chaos.faults import replicas
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.scenario import (
@@ -28,7 +31,7 @@ from ottla.chaos.scenario import (
 from ottla.chaos.scenario_files import load_scenario, parse_scenario, scenario_text
 from ottla.chaos.simulation import regression_test, shrink_scenario, simulate_scenario
 from ottla.chaos.storage.restores import NO_MORE_BACKUPS
-from ottla.chaos.targets.simulated import _SimulatedAdmin
+from ottla.chaos.targets.simulated import SimulatedTarget, _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
 from tests.mutants.seeds import known_seeds
@@ -84,6 +87,49 @@ def test_one_damaged_or_sick_node_does_not_matter(name: str) -> None:
     verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=2))).verdict
     assert verdict.result == "pass", verdict.explanation
     assert 0 in (verdict.checks["unrepaired"], verdict.checks["no-adaptation"])
+
+
+@pytest.mark.parametrize("name", ["failover", "network-partitions"])
+def test_other_nodes_take_over(name: str) -> None:
+    scenario = load_scenario(name, seed=0, seconds=25)
+    verdict = simulate_scenario(replace(scenario, workload=replace(scenario.workload, rate=3))).verdict
+    assert verdict.result == "pass", verdict.explanation
+    assert verdict.checks["no-failover"] == 0
+
+
+@pytest.mark.parametrize(
+    ("setting", "role", "missing"),
+    [
+        ("broker.session.timeout.ms", "leader", "the leader of partition 0"),
+        ("controller.quorum.election.timeout.ms", "controller", ""),
+    ],
+)
+def test_a_node_that_is_not_replaced_fails_the_test(setting: str, role: str, missing: str) -> None:
+    rule = FaultRule(("pause",), (role,), seconds=1, at=1, until_failover=True)
+    config = {"broker.session.timeout.ms": "600000", setting: "20000"}
+    verdict = simulate_scenario(ChaosScenario(seconds=2, node_config=config, workload=LIGHT, faults=(rule,))).verdict
+    assert verdict.result == "fail"
+    assert re.match(f"no-failover: 10 s after node . failed, no other node was {missing}", verdict.explanation)
+
+
+def test_a_new_leader_that_serves_no_consumer_fails_the_test(monkeypatch: pytest.MonkeyPatch) -> None:
+    scenario = ChaosScenario(
+        seconds=2, workload=LIGHT, faults=(FaultRule(("kill",), ("leader",), at=1, until_failover=True),)
+    )
+    perform, poll, is_up = SimulatedTarget.perform, SdkWorkloadConsumer.poll_values, asyncio.Event()
+    is_up.set()
+
+    async def tracking(target: SimulatedTarget, action: str, node: int) -> None:
+        (is_up.clear if action == "kill" else is_up.set)()
+        await perform(target, action, node)
+
+    async def waiting(consumer: SdkWorkloadConsumer) -> Any:
+        await is_up.wait()
+        return await poll(consumer)
+
+    monkeypatch.setattr(SimulatedTarget, "perform", tracking)
+    monkeypatch.setattr(SdkWorkloadConsumer, "poll_values", waiting)
+    assert "no-failover: partition 0 did not serve group-1" in simulate_scenario(scenario).verdict.explanation
 
 
 def test_transactions_and_groups_go_on_while_a_link_is_broken() -> None:

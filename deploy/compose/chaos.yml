@@ -1,0 +1,41 @@
+# Runs `ottla chaos` in a container, against the running cluster of docker-compose.yml, also a secure one:
+#   docker compose -f docker-compose.yml -f deploy/compose/chaos.yml run --rm chaos run failover
+# The report is then in ./chaos-report.
+#
+# THIS CONTAINER GETS DOCKER'S SOCKET, WHICH MEANS FULL CONTROL OF THIS MACHINE. It uses the socket to kill, pause and
+# restart the nodes, and to start short-lived containers with CAP_NET_ADMIN that drop the packets between them.
+services:
+  # It has no `depends_on`: with other files than those of `up`, compose would recreate the nodes.
+  chaos:
+    image: ottla
+    profiles: [chaos]
+    user: root
+    working_dir: /project
+    healthcheck: {disable: true}
+    # An interrupted test first ends its fault and deletes its topics.
+    stop_grace_period: 3m
+    environment:
+      CHAOS_IN_COMPOSE: "true"
+      # The project's folder has Ottla's sources. Child processes must import the installed package.
+      PYTHONSAFEPATH: "1"
+    volumes:
+      - ${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock
+      # For the report, and for scenario files of your own.
+      - .:/project
+      - secrets1:/etc/ottla/secrets:ro
+    # The test runs as the folder's owner, so that the report belongs to you. dac_override lets it open the socket and
+    # the admin's login.
+    entrypoint:
+      - sh
+      - -c
+      - |
+        if test -f /etc/ottla/secrets/admin.toml; then
+          export OTTLA_CLIENT_CONFIG="$${OTTLA_CLIENT_CONFIG:-/etc/ottla/secrets/admin.toml}"
+        fi
+        exec setpriv --reuid "$$(stat -c %u .)" --regid "$$(stat -c %g .)" --clear-groups \
+          --inh-caps +dac_override --ambient-caps +dac_override ottla chaos "$$@"
+      - chaos
+
+volumes:
+  # Empty unless the cluster is secure.
+  secrets1:

@@ -1,0 +1,76 @@
+"""Keeps a fault with `until_failover` active until the cluster has replaced the node."""
+
+from collections.abc import Iterator, Mapping
+
+from ottla.chaos.clients.recorded import ClientProgress
+from ottla.chaos.history import ViolationObserved
+from ottla.chaos.observer import ClusterObserver
+from ottla.chaos.recorder import HistoryRecorder
+from ottla.chaos.scenario import ChaosScenario
+
+OTTLA_DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
+"""The default limits. Ottla replaces a silent node after about 2 s. Apache Kafka fences a broker after 9 s, and a new
+controller gives every broker a new session."""
+
+
+class FailoverCheck:
+    """Follows one fault: first other nodes must take the node's roles, then every client must be served again.
+
+    A fault that ended after a fixed time would prove nothing: the node itself could serve the clients afterwards.
+    """
+
+    def __init__(
+        self,
+        scenario: ChaosScenario,
+        observer: ClusterObserver,
+        recorder: HistoryRecorder,
+        *,
+        producers: Mapping[str, ClientProgress],
+        readers: Mapping[str, ClientProgress],
+    ) -> None:
+        """Create it when the fault begins. The scenario must have both limits of downtime."""
+        guarantees = scenario.guarantees
+        assert guarantees.downtime_seconds is not None
+        assert guarantees.read_downtime_seconds is not None
+        self._observer = observer
+        self._recorder = recorder
+        self._limit_s = guarantees.downtime_seconds
+        self._clients = [(producers, self._limit_s), (readers, guarantees.read_downtime_seconds)]
+        self._send_interval_s = scenario.workload.partitions / scenario.workload.rate
+        self._start = recorder.now()
+        self._replaced_at: float | None = None
+        self.outcome = ""
+        """A phrase for the fault's evidence, when the check has ended."""
+
+    async def has_ended(self, node: int, earliest_end: float) -> bool:
+        """Return whether the fault may end, because the failover is complete or has exceeded its limit.
+
+        Only what clients receive after `earliest_end` counts, because earlier responses may have been in flight.
+        """
+        now = self._recorder.now()
+        if self._replaced_at is None:
+            if role := await self._observer.role_to_replace(node):
+                return now > self._start + self._limit_s and self._fail(
+                    f"{self._limit_s:g} s after node {node} failed, no other node was {role}"
+                )
+            self._replaced_at = now
+        unserved = list(self._unserved(max(self._replaced_at, earliest_end)))
+        for name, partition, deadline in unserved:
+            if now > deadline:
+                return self._fail(f"partition {partition} did not serve {name} while node {node} had its fault")
+        if not unserved:
+            self.outcome = f"other nodes led after {self._replaced_at - self._start:.2f} s"
+        return not unserved
+
+    def _unserved(self, since: float) -> Iterator[tuple[str, int, float]]:
+        """Yield each client and partition without a success since a time, and the end of its allowed downtime."""
+        for clients, limit_s in self._clients:
+            for name, progress in clients.items():
+                for partition, served_at in progress.last.items():
+                    if served_at < since:
+                        yield name, partition, max(served_at, self._start) + self._send_interval_s + limit_s
+
+    def _fail(self, text: str) -> bool:
+        self.outcome = "NO FAILOVER"
+        self._recorder.record(ViolationObserved(self._recorder.now(), "no-failover", text))
+        return True

@@ -1,0 +1,53 @@
+"""Decides on which types of clusters a scenario can run."""
+
+from ottla.chaos.errors import ChaosError
+from ottla.chaos.faults.kinds import KINDS
+from ottla.chaos.scenario import ChaosScenario
+from ottla.chaos.targets.ports import ACTIONS, ChaosTarget, TargetType
+
+OPTIONS: dict[TargetType, str] = {
+    "simulator": "`ottla simulate`",
+    "new": "a new cluster (--nodes 3)",
+    "compose": "a compose cluster",
+    "hooks": "--bootstrap with --hook",
+}
+
+
+def target_types(scenario: ChaosScenario) -> list[TargetType]:
+    """Return where a scenario can run, if the machine and the hooks allow all actions of that type."""
+    return [name for name, actions in ACTIONS.items() if not _unsupported_part(scenario, name, actions)]
+
+
+def check_supported(scenario: ChaosScenario, target: ChaosTarget) -> None:
+    """Raise ChaosError if a scenario cannot run on a cluster."""
+    if not (part := _unsupported_part(scenario, target.target_type, target.actions)):
+        return
+    types = target_types(scenario)
+    advice = f"use {' or '.join(OPTIONS[name] for name in types)}" if types else "divide the scenario"
+    if target.target_type in types:
+        missing = min({action for kind in _kinds(scenario) for action in KINDS[kind].actions} - target.actions)
+        if target.target_type == "hooks":
+            advice = f"use --bootstrap with --hook '{missing}=COMMAND'"
+        elif missing == "power-cut":
+            advice = "run the test as root on Linux with e2fsprogs and loop devices, or use `ottla simulate`"
+        else:
+            advice = "use Linux, or cpu-pressure, which causes similar stalls"
+    raise ChaosError(f"{part} is not available on {target.description}: {advice}")
+
+
+def _unsupported_part(scenario: ChaosScenario, target_type: TargetType, actions: frozenset[str]) -> str:
+    is_own = target_type in ("simulator", "new")
+    if (scenario.simulator or scenario.features) and target_type != "simulator":
+        return "[simulator]" if scenario.simulator else "[[features]]"
+    # An app uses its real topics and group, and storage clients may need an object store.
+    if (scenario.app or (scenario.storage and scenario.storage.topics)) and not is_own:
+        return "[app]" if scenario.app else "[storage]"
+    for name in _kinds(scenario):
+        if (KINDS[name].needs_own_cluster and not is_own) or not actions >= {*KINDS[name].actions}:
+            return f"the fault {name}"
+    return ""
+
+
+def _kinds(scenario: ChaosScenario) -> list[str]:
+    # The plan reports unknown kinds.
+    return [kind for rule in scenario.faults for kind in rule.kinds if kind in KINDS]
