@@ -25,6 +25,8 @@ CLIENT = 0
 """The node id of the clients' machine in the simulated network: `network.links.cut(CLIENT, 1)`."""
 REPEATED_AFTER_S = 0.2
 """TCP retransmits after this time without an acknowledgement."""
+PAUSED_CHECK_S, PAUSED_CHECKS = 3.0, 3
+"""The SDK's channels send a ping after 6 s, and wait 3 s for the answer."""
 
 Write = Callable[[Any], bytes]
 Read = Callable[[bytes], Any]
@@ -218,11 +220,20 @@ class SimStream:
                 self._finish(CallEnd(grpc.StatusCode.UNAVAILABLE, "Connection refused"))
                 return
             try:
-                await run_until_first_ends(self._carry_requests(call), self._carry_answers(call))
+                pings = [self._ping()] if self._limit_s is None else []
+                await run_until_first_ends(self._carry_requests(call), self._carry_answers(call), *pings)
             finally:
                 serving.cancel()
         except PeerGoneError:
             self._finish(CallEnd(grpc.StatusCode.UNAVAILABLE, "Connection reset"))
+
+    async def _ping(self) -> None:
+        """Raise PeerGoneError when the node has been paused for as long as gRPC's keepalive needs to notice it."""
+        missed = 0
+        while missed < PAUSED_CHECKS:
+            await asyncio.sleep(PAUSED_CHECK_S)
+            missed = missed + 1 if self._node.is_paused else 0
+        raise PeerGoneError("keepalive watchdog timeout")
 
     async def _carry_requests(self, call: SimCall) -> None:
         while (message := await self._sent.get()) is not None:

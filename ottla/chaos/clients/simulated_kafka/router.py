@@ -31,10 +31,16 @@ class KafkaRouter:
         self.pool.addresses = dict(enumerate(setup.bootstrap.split(","), 1))
         self._leaders: dict[int, tuple[int, int]] = {}
         self._coordinator: int | None = None
+        self._silent_node: int | None = None
 
     async def call_any(self, request: Request, response: type[R], version: int) -> R:
-        """Send a request to a random node."""
-        return await self.pool.call(self._rng.choice(list(self.pool.addresses)), request, response, version, TIMEOUT_S)
+        """Send a request to a random node, but not to the one that last let such a request time out."""
+        node = self._rng.choice([node for node in self.pool.addresses if node != self._silent_node] or [*self.pool.addresses])
+        try:
+            return await self.pool.call(node, request, response, version, TIMEOUT_S)
+        except NoBrokerError as error:
+            self._silent_node = node if isinstance(error.__cause__, TimeoutError) else None
+            raise
 
     async def ask_coordinator(
         self, request: Request, response: type[R], version: int, timeout_s: float = TIMEOUT_S
