@@ -4,10 +4,12 @@
 #
 # THIS CONTAINER GETS DOCKER'S SOCKET, WHICH MEANS FULL CONTROL OF THIS MACHINE. It uses the socket to kill, pause and
 # restart the nodes, and to start short-lived containers with CAP_NET_ADMIN that drop the packets between them.
+# On a secure cluster, it also reads the admin's login from a node's container.
 services:
   # It has no `depends_on`: with other files than those of `up`, compose would recreate the nodes.
   chaos:
     image: ottla
+    pull_policy: never
     profiles: [chaos]
     user: root
     working_dir: /project
@@ -22,20 +24,11 @@ services:
       - ${DOCKER_SOCKET:-/var/run/docker.sock}:/var/run/docker.sock
       # For the report, and for scenario files of your own.
       - .:/project
-      - secrets1:/etc/ottla/secrets:ro
-    # The test runs as the folder's owner, so that the report belongs to you. dac_override lets it open the socket and
-    # the admin's login.
+    # The test runs as the folder's owner, so that the report belongs to you. dac_override lets it open the socket.
     entrypoint:
       - sh
       - -c
-      - |
-        if test -f /etc/ottla/secrets/admin.toml; then
-          export OTTLA_CLIENT_CONFIG="$${OTTLA_CLIENT_CONFIG:-/etc/ottla/secrets/admin.toml}"
-        fi
-        exec setpriv --reuid "$$(stat -c %u .)" --regid "$$(stat -c %g .)" --clear-groups \
-          --inh-caps +dac_override --ambient-caps +dac_override ottla chaos "$$@"
+      - >-
+        exec setpriv --reuid "$$(stat -c %u .)" --regid "$$(stat -c %g .)" --clear-groups
+        --inh-caps +dac_override --ambient-caps +dac_override ottla chaos "$$@"
       - chaos
-
-volumes:
-  # Empty unless the cluster is secure.
-  secrets1:

@@ -1,4 +1,4 @@
-"""A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/guides/chaos.md)."""
+"""A scenario: workload, faults, guarantees and seed. Its TOML file has the same structure (docs/reference/chaos.md)."""
 
 import random
 from typing import Annotated, Any, Literal
@@ -23,7 +23,7 @@ ConsumerKind = Literal["grpc", "kafka", "kafka-follower"]
 MemberKind = Literal["grpc", "kafka", "kafka-848", "consume", "pull"]
 ProcessorKind = Literal["grpc", "kafka", "kafka-890", "publish"]
 Ending = Literal["commit", "abort", "timeout", "zombie", "kill", "abandon"]
-"""What a processor plans to do with a transaction; docs/guides/chaos.md describes each."""
+"""What a processor plans to do with a transaction; docs/reference/chaos.md describes each."""
 StorageTopic = Literal["compacted", "trimmed", "tiered", "chained"]
 ReplicaDamage = Literal["flip", "zero", "lose-tail", "lose-segment", "lose-folder", "roll-back"]
 _PLAIN_ROLES = "any|all|host|controller|coordinator|non-leader|transaction-coordinator|transaction-leader"
@@ -125,7 +125,7 @@ class StorageWorkload(_Section, frozen=True):
     """Clients whose records are compacted, deleted, tiered and restored. Each knows what its topics must contain."""
 
     topics: tuple[StorageTopic, ...] = ()
-    """The kinds of topics; docs/guides/chaos.md describes each."""
+    """The kinds of topics; docs/reference/chaos.md describes each."""
     rate: Annotated[float, Meta(ge=0.05, le=1000)] = 3
     """The most records per second of each client, on average."""
 

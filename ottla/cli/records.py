@@ -1,8 +1,9 @@
 """`ottla produce`, `ottla consume` and `ottla offsets`."""
 
+import os
 import re
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from datetime import datetime
 from enum import StrEnum
 from pathlib import Path
@@ -59,6 +60,9 @@ class Codec(StrEnum):
 
 def produce(
     topic: Topic,
+    values: Annotated[
+        list[str] | None, typer.Argument(help="One for each record. Default: the lines of standard input.")
+    ] = None,
     file: Annotated[
         Path | None, typer.Option("--file", "-f", help="Read the lines of this file instead of standard input.")
     ] = None,
@@ -77,9 +81,9 @@ def produce(
     bootstrap: common.Bootstrap = common.DEFAULT_BOOTSTRAP,
     json: common.Json = False,
 ) -> None:
-    """Send each line of standard input, or of a file, as a record.
+    """Send records: the arguments, the lines of a file, or those of standard input.
 
-    Example: echo 'apple:one' | ottla produce orders -k :
+    Examples: ottla produce orders one two; echo 'apple:one' | ottla produce orders -k :
 
     With --json, prints topic, partition and offset of every record.
     """
@@ -87,6 +91,8 @@ def produce(
 
     if acks not in ("all", "leader", "none"):
         raise typer.BadParameter("all, leader or none", param_hint="--acks")
+    if values and file:
+        raise typer.BadParameter("give values or --file, not both")
     headers = [(key, value.encode()) for key, value in common.parse_assignments("--header", header or []).items()]
 
     async def work() -> int:
@@ -99,7 +105,7 @@ def produce(
             pending: asyncio.Queue[Any] = asyncio.Queue(PENDING_MAX)
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(_settle(producer, pending, json))
-                async for line in lines(file):
+                async for line in _arguments(values) if values else lines(file):
                     key, value = _split(line, key_separator, sent)
                     delivery = await producer.send(
                         topic,
@@ -116,6 +122,11 @@ def produce(
     sent = common.run(work())
     if not json:
         echo(f"sent {sent} record{'s' * (sent != 1)} to {topic}", err=True)
+
+
+async def _arguments(values: list[str]) -> AsyncIterator[bytes]:
+    for value in values:
+        yield os.fsencode(value)
 
 
 async def _settle(producer: Any, pending: Any, json: bool) -> None:

@@ -1,4 +1,4 @@
-"""All kinds of faults, by their names in scenario files. docs/guides/chaos.md describes them."""
+"""All kinds of faults, by their names in scenario files. docs/reference/chaos.md describes them."""
 
 from ottla.chaos.faults.administration import ChangeSettings, Reassign, RecreateTopic, RemoveVoter, TopicChurn
 from ottla.chaos.faults.data import FileDamage, LoseData

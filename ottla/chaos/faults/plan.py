@@ -63,7 +63,7 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         if rule.until_failover and not KINDS[kind].can_wait_for_failover:
             raise ChaosError(f"the fault {kind} cannot last until a failover: remove until_failover")
         if rule.damage is not None and rule.damage not in getattr(KINDS[kind], "damages", ()):
-            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/guides/chaos.md")
+            raise ChaosError(f"the fault {kind} cannot cause the damage {rule.damage}: see docs/reference/chaos.md")
     for kind in scenario.simulator.idle_faults if scenario.simulator else ():
         _check_choice(scenario, kind, "any")
 

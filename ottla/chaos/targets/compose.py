@@ -2,7 +2,10 @@
 
 import asyncio
 import inspect
+import io
 import os
+import tarfile
+from pathlib import Path, PurePosixPath
 import socket
 import subprocess
 from collections.abc import Callable, Iterator, Sequence
@@ -15,6 +18,7 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets import packet_loss
 from ottla.chaos.targets.ports import ACTIONS, TargetType
 from ottla.chaos.targets.running import RunningTarget
+from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 
 PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 GRPC_PORT, GRPC_HOST_PORT, KAFKA_PORT, KAFKA_HOST_PORT, PEER_PORT = 9090, 9091, 9092, 9093, 9190
@@ -64,6 +68,24 @@ class ComposeTarget(RunningTarget):
         self._dropped: dict[int, set[str]] = {}
         """The addresses to which each node loses its packets."""
         self._changing = asyncio.Lock()
+
+    def copy_login(self, folder: Path) -> Path | None:
+        """Copy the client configuration that commands in a node's container use, and its CA. Raises ChaosError.
+
+        Returns the new file, or None if the cluster is not secure.
+        """
+        container = next(iter(self._containers.values()))
+        with _docker_errors("the login of the secure cluster was not read"):
+            variables = dict(line.partition("=")[::2] for line in self._api.inspect_container(container)["Config"]["Env"])
+            if not variables.get(ENVIRONMENT_VARIABLE):
+                return None
+            config = PurePosixPath(variables[ENVIRONMENT_VARIABLE])
+            for path in (config, config.with_name("ca.pem")):
+                chunks, _ = self._api.get_archive(container, str(path))
+                with tarfile.open(fileobj=io.BytesIO(b"".join(chunks))) as archive:
+                    file = archive.extractfile(path.name)
+                    (folder / path.name).write_bytes(file.read() if file else b"")
+        return folder / config.name
 
     async def open(self) -> None:
         await super().open()

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from importlib.util import find_spec
 from pathlib import Path
+from tempfile import mkdtemp
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -140,6 +141,9 @@ def run(
             target = local_target(folder)
         elif compose or (os.environ.get(IN_COMPOSE_VARIABLE) and not nodes):
             target = ComposeTarget(compose)
+            # The container's files end with it.
+            if not (compose or os.environ.get(ENVIRONMENT_VARIABLE)) and (login := target.copy_login(Path(mkdtemp()))):
+                os.environ[ENVIRONMENT_VARIABLE] = str(login)
         else:
             # A cluster that this command starts has no security.
             os.environ.pop(ENVIRONMENT_VARIABLE, None)
@@ -154,7 +158,7 @@ def check(
     out: Annotated[Path | None, typer.Option(help=OUT_HELP)] = None,
     json: common.Json = False,
 ) -> None:
-    """Judge a recorded history. docs/guides/chaos.md describes its format."""
+    """Judge a recorded history. docs/reference/chaos.md describes its format."""
     from ottla.chaos.history import decode_history
     from ottla.cli.chaos.output import judge_and_report
 

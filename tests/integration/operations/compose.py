@@ -82,7 +82,7 @@ class Compose:
 def removed_afterwards(compose: Compose) -> Iterator[Compose]:
     """Build the image, and lock the project, because pytest may spread the tests of one file over several workers."""
     build(compose)
-    with _alone(compose.project):
+    with alone(compose.project):
         try:
             yield compose
         finally:
@@ -91,7 +91,7 @@ def removed_afterwards(compose: Compose) -> Iterator[Compose]:
 
 def build(compose: Compose) -> None:
     """Build the image from this checkout."""
-    with _alone("image"):
+    with alone("image"):
         compose("build", "node1")
 
 
@@ -102,7 +102,8 @@ def docker(*words: str) -> str:
 
 
 @contextmanager
-def _alone(name: str) -> Iterator[None]:
+def alone(name: str) -> Iterator[None]:
+    """Hold a lock that all test processes of this machine share."""
     with (Path(tempfile.gettempdir()) / f"ottla-{name}.lock").open("w") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         yield

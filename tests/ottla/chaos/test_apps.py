@@ -17,7 +17,7 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("ci")
 
-SECTION = (ROOT / "docs/guides/chaos.md").read_text(encoding="utf-8").partition("## Your own handlers")[2]
+SECTION = (ROOT / "docs/reference/chaos.md").read_text(encoding="utf-8").partition("## Your own handlers")[2]
 SOURCE, SCENARIO = re.findall(r"```(?:python|toml)\n(.*?)```", SECTION, re.DOTALL)[:2]
 
 

@@ -126,7 +126,7 @@ def test_a_bridge_and_a_minority_cut_the_right_links() -> None:
 
 
 def test_the_documentation_is_complete_and_its_examples_work() -> None:
-    page = (ROOT / "docs/guides/chaos.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/chaos.md").read_text(encoding="utf-8")
     tables = (
         ChaosScenario,
         Workload,
@@ -142,4 +142,7 @@ def test_the_documentation_is_complete_and_its_examples_work() -> None:
     assert [each for each in (*KINDS, *CHECKS, *keys) if not re.search(rf"[`\[\n]{each}[`\] ]", page)] == []
     blocks = dict(reversed(re.findall(r"```(\w+)\n(.*?)```", page, re.DOTALL)))
     assert all(plan_faults(parse_scenario(text), 0) for text in re.findall(r"```toml\n(.*?)```", page, re.DOTALL))
+    (example,) = re.findall(r"```toml\n(.*?)```", (ROOT / "docs/guides/chaos.md").read_text("utf-8"), re.DOTALL)
+    assert "compose" in target_types(parse_scenario(example))
+    assert plan_faults(parse_scenario(example), 0)
     assert judge_history(decode_history(blocks["json"].encode().splitlines())).checks["lost-write"] == 1

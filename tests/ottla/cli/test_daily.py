@@ -145,3 +145,10 @@ def test_records_come_from_a_file(ottla: Ottla, tmp_path: Path) -> None:
     assert "sent 10 records" in ottla(f"produce from-file --file {tmp_path / 'lines.txt'}").err
     assert ottla("consume from-file --from-beginning -e").out.splitlines() == lines
     assert "No such file" in ottla(f"produce from-file --file {tmp_path / 'none'}").err
+
+
+def test_values_can_be_arguments(ottla: Ottla) -> None:
+    """PowerShell would add a carriage return to each line of a pipe."""
+    ottla("topics create arguments --partitions 1")
+    ottla("produce arguments a:apple b:banana -k :", stdin="ignored:value\n")
+    assert ottla("consume arguments --from-beginning --exit").out == "apple\nbanana\n"

@@ -35,7 +35,9 @@ class KafkaRouter:
 
     async def call_any(self, request: Request, response: type[R], version: int) -> R:
         """Send a request to a random node, but not to the one that last let such a request time out."""
-        node = self._rng.choice([node for node in self.pool.addresses if node != self._silent_node] or [*self.pool.addresses])
+        node = self._rng.choice(
+            [node for node in self.pool.addresses if node != self._silent_node] or [*self.pool.addresses]
+        )
         try:
             return await self.pool.call(node, request, response, version, TIMEOUT_S)
         except NoBrokerError as error:
