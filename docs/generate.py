@@ -1,9 +1,12 @@
 """Generates the parts of the documents that come from the code (`make docs`)."""
 
+import posixpath
 import re
 import sys
-from collections.abc import Iterable, Iterator, Sequence
+import tomllib
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import Any
 
 import msgspec
 
@@ -28,6 +31,7 @@ from ottla.wire.api_versions import ADVERTISED
 TARGET = Path(__file__).parent / "reference/configuration.md"
 KAFKA = Path(__file__).parent / "guides/kafka.md"
 RIGHTS = Path(__file__).parent / "reference/required-rights.md"
+INDEX = Path(__file__).parent / "README.md"
 RIGHTS_BEGIN = "<!-- rights table -->"
 TABLE_BEGIN, TABLE_END = "<!-- api table -->", "<!-- end of the table -->"
 
@@ -258,10 +262,28 @@ def messaging_page() -> str:
     return "".join(parts).rstrip("\n") + "\n"
 
 
+def index_page() -> str:
+    """Return docs/README.md, which shows the site's navigation to those who read the pages in the repository."""
+    sections = tomllib.loads((INDEX.parent / "site.toml").read_text("utf-8"))["project"]["nav"]
+    parts = [f"\n## {title}\n\n{_links(pages, '')}" for section in sections for title, pages in section.items()]
+    return "# Documentation\n" + "".join(parts)
+
+
+def _links(entries: Sequence[Mapping[str, Any]], indent: str) -> str:
+    lines = []
+    for title, target in (item for entry in entries for item in entry.items()):
+        if not isinstance(target, str):
+            lines.append(f"{indent}- {title}\n{_links(target, indent + '    ')}")
+        elif target != "docs/README.md":
+            lines.append(f"{indent}- [{title}]({posixpath.relpath(target, 'docs')})\n")
+    return "".join(lines)
+
+
 if __name__ == "__main__":
+    INDEX.write_text(index_page(), encoding="utf-8")
     TARGET.write_text(document(), encoding="utf-8")
     KAFKA.write_text(kafka_page(), encoding="utf-8")
     RIGHTS.write_text(rights_page(), encoding="utf-8")
     messages.TARGET.write_text(messaging_page(), encoding="utf-8")
     openapi.TARGET.write_text(openapi.openapi_document(), encoding="utf-8")
-    sys.stdout.write(f"wrote {TARGET}, {KAFKA}, {RIGHTS}, {messages.TARGET} and {openapi.TARGET}\n")
+    sys.stdout.write(f"wrote {INDEX}, {TARGET}, {KAFKA}, {RIGHTS}, {messages.TARGET} and {openapi.TARGET}\n")

@@ -11,7 +11,7 @@ import typer.main
 from typer.testing import CliRunner
 
 from docs import messages, openapi
-from docs.generate import KAFKA, RIGHTS, TARGET, document, kafka_page, messaging_page, rights_page
+from docs.generate import INDEX, KAFKA, RIGHTS, TARGET, document, index_page, kafka_page, messaging_page, rights_page
 from ottla.cli.main.program import app
 from tests.compat.clients.programs import QUIX
 
@@ -28,6 +28,7 @@ COMMAND = re.compile(r"(?:^|[\s$|;(])ottla ((?:[a-z]|--?[a-z]).*)")
 
 def test_the_generated_pages_are_up_to_date() -> None:
     assert TARGET.read_text(encoding="utf-8") == document(), "run `make docs`"
+    assert INDEX.read_text(encoding="utf-8") == index_page(), "run `make docs`"
     assert KAFKA.read_text(encoding="utf-8") == kafka_page(), "run `make docs`"
     assert RIGHTS.read_text(encoding="utf-8") == rights_page(), "run `make docs`"
     assert messages.TARGET.read_text("utf-8") == messaging_page(), "run `make docs`"

@@ -8,7 +8,7 @@ from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.node_config import load
 
 # These files have misspelled names on purpose, or patterns of names.
-EXCLUDED = ("tests/cluster/settings", "tests/cluster/security/tls", "tests/mutants/*.toml", "docs/ARCHITECTURE.md")
+EXCLUDED = ("tests/cluster/settings", "tests/cluster/security/tls", "tests/mutants/*.toml", "CONTRIBUTING.md")
 
 
 def test_a_node_knows_every_variable_of_the_repository() -> None:

@@ -4,12 +4,12 @@ import asyncio
 import inspect
 import io
 import os
-import tarfile
-from pathlib import Path, PurePosixPath
 import socket
 import subprocess
+import tarfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
 from typing import Any, TypeVar
 
 from ottla.chaos.errors import ChaosError
@@ -76,7 +76,9 @@ class ComposeTarget(RunningTarget):
         """
         container = next(iter(self._containers.values()))
         with _docker_errors("the login of the secure cluster was not read"):
-            variables = dict(line.partition("=")[::2] for line in self._api.inspect_container(container)["Config"]["Env"])
+            variables = dict(
+                line.partition("=")[::2] for line in self._api.inspect_container(container)["Config"]["Env"]
+            )
             if not variables.get(ENVIRONMENT_VARIABLE):
                 return None
             config = PurePosixPath(variables[ENVIRONMENT_VARIABLE])
