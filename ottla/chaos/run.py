@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.failover import KAFKA_DOWNTIME_S, OTTLA_DOWNTIME_S
+from ottla.chaos.faults.failover import DOWNTIME_S, KAFKA_DOWNTIME_S
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
 from ottla.chaos.faults.plan import count_in_time, plan_faults
@@ -92,7 +92,7 @@ class ChaosRun:
         """Give a scenario that waits for failovers the limits that suit the cluster, unless it has its own."""
         if any(fault.until_failover for fault in self._plan):
             guarantees = self.scenario.guarantees
-            limit_s = guarantees.downtime_seconds or (OTTLA_DOWNTIME_S if self._target.is_ottla else KAFKA_DOWNTIME_S)
+            limit_s = guarantees.downtime_seconds or (DOWNTIME_S if self._target.is_ottla else KAFKA_DOWNTIME_S)
             guarantees = replace(
                 guarantees,
                 downtime_seconds=limit_s,

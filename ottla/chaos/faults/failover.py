@@ -8,7 +8,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 
-OTTLA_DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
+DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
 """The default limits. Ottla replaces a silent node after about 2 s. Apache Kafka fences a broker after 9 s, and a new
 controller gives every broker a new session."""
 

@@ -28,8 +28,8 @@ Every scenario checks for lost, duplicated and reordered records, and that the c
 
 compose    the compose cluster: deploy/compose/chaos.yml, or --compose
 hooks      any running cluster, also Apache Kafka: --bootstrap with --hook, or --dir
-new        real processes that the test starts: `ottla chaos run NAME --nodes 3`
-simulator  virtual time: `ottla simulate NAME`"""
+new        real processes that the test starts: the default, or --nodes 3
+simulator  virtual time: `ottla simulate`"""
 IN_COMPOSE_VARIABLE = "CHAOS_IN_COMPOSE"
 """deploy/compose/chaos.yml sets it."""
 
