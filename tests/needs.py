@@ -57,6 +57,7 @@ def _has_docker() -> bool:
 
 CHECKS: Mapping[str, Callable[[], bool]] = {
     "chromium": lambda: bool(find_chromium()),
+    "compose-v2": partial(succeeds, "docker", "compose", "version"),
     "cpp": partial(_installed, "g++", "pkg-config", "protoc", "grpc_cpp_plugin"),
     "docker": _has_docker,
     "dotnet": partial(_installed, "dotnet"),
