@@ -38,7 +38,9 @@ def unregister(
     common.report(json, {"node_id": node, "replicas_left": left}, f"node {node} is no longer in the cluster")
     if left and not json:
         echo(
-            f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` moves them", err=True
+            f"{left} replicas are still assigned to it: `ottla topics reassign --move-off {node}` moves them, or "
+            "removes those for which there is no other node",
+            err=True,
         )
 
 

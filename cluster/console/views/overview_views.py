@@ -22,6 +22,7 @@ from ottla.cluster.console.views.problems import (
     metadata_problems,
     most_serious_first,
     node_problems,
+    replaceable_nodes,
     silent_node_problem,
 )
 from ottla.cluster.console.views.sample_joins import NodePoint
@@ -86,9 +87,10 @@ class OverviewViews:
             {topic: count async for topic, count in in_slices(each.items()) if rights.sees_topic(topic)}
             for each in totals.faults
         ]
+        fenced = sorted(node_id for node_id, broker in brokers.items() if broker.fenced)
         return MetadataFacts(
             len(brokers),
-            sorted(node_id for node_id, each in brokers.items() if each.fenced),
+            fenced,
             not node.lease.holds,
             PartitionFaults(*faults),
             sorted(node.lease.full_brokers) if sees_cluster else (),
@@ -99,6 +101,7 @@ class OverviewViews:
                 for fault in node.lease.health.degradations
                 if sees_cluster and fault.reason is not Reason.DISK_FULL
             ],
+            replaceable_nodes(brokers, fenced, node.metadata.image.hosts(), max(totals.sizes, default=0)),
         )
 
     async def _problems(self, state: SurveyedCluster, rights: CallerRights) -> list[Problem]:
@@ -107,7 +110,7 @@ class OverviewViews:
         if not facts.no_lease:
             found += [silent_node_problem(each) for each in state.missing_nodes if each not in facts.fenced]
         for node_id, each in state.nodes.items():
-            found += node_problems(node_id, each.status, state.at_ms)
+            found += node_problems(node_id, each.status, state.at_ms, facts.replaceable)
         async for group in in_slices(await self._groups(state, rights), 20):
             found += group_problems(group)
         return most_serious_first(found)

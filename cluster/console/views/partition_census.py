@@ -13,13 +13,14 @@ from ottla.kraft.metadata.partition_change import effective_min_isr
 
 
 class PartitionTotals(NamedTuple):
-    """The counts of one image. led, preferred, replicas, out_of_sync: by node."""
+    """The counts of one image. led, preferred, replicas, out_of_sync: by node. sizes: by the number of replicas."""
 
     faults: PartitionFaults
     led: Counter[int]
     preferred: Counter[int]
     replicas: Counter[int]
     out_of_sync: Counter[int]
+    sizes: Counter[int]
 
 
 class PartitionCensus:
@@ -37,9 +38,10 @@ class PartitionCensus:
     async def _count(self, image: MetadataImage) -> PartitionTotals:
         offline, under_min, under, shared = Counter[str](), Counter[str](), Counter[str](), Counter[str]()
         faults, hosts = PartitionFaults(offline, under_min, under, shared), image.hosts()
-        totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter())
+        totals = PartitionTotals(faults, Counter(), Counter(), Counter(), Counter(), Counter())
         async for topic, _, each in in_slices(image.partitions(), 50):
             totals.led[each.leader] += 1
+            totals.sizes[len(each.target_replicas)] += 1
             totals.preferred[each.preferred_leader] += 1
             for node_id in each.replicas:
                 totals.replicas[node_id] += 1

@@ -1,7 +1,7 @@
 """Finds the problems of a cluster, and says what to do about each. Pure. The limits are those of the alerts."""
 
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 from urllib.parse import quote
 
@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
+from ottla.hosts import Hosts
 from ottla.kraft.metadata.degradation import Degradation, Reason
 
 HealthLevel = Literal["ok", "warning", "critical"]
@@ -56,7 +57,10 @@ class PartitionFaults(NamedTuple):
 
 
 class MetadataFacts(NamedTuple):
-    """The facts that a node knows without asking others. no_lease: this node has none."""
+    """The facts that a node knows without asking others. no_lease: this node has none.
+
+    replaceable: the nodes whose replicas all have a place on other nodes.
+    """
 
     nodes: int
     fenced: Sequence[int] = ()
@@ -66,6 +70,13 @@ class MetadataFacts(NamedTuple):
     wrong_clocks: Sequence[int] = ()
     is_backup_overdue: bool = False
     degradations: Sequence[Degradation] = ()
+    replaceable: Collection[int] = ()
+
+
+def replaceable_nodes(nodes: Collection[int], fenced: Collection[int], hosts: Hosts, most_replicas: int) -> set[int]:
+    """Return the nodes without which enough hosts serve for the partition with the most replicas."""
+    serving = {*nodes}.difference(fenced)
+    return {node_id for node_id in nodes if hosts.count(serving - {node_id}) >= most_replicas}
 
 
 def health_of(nodes: int, problems: Sequence[Problem]) -> ClusterHealth:
@@ -95,7 +106,8 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     for node_id in facts.fenced:
         advice = (
             "Start it, or read in its log why it is fenced; `ottla cluster check --wait 30s` waits for it. If it is "
-            f"lost, `ottla topics reassign --move-off {node_id}` moves its replicas."
+            "lost, start it with an empty data directory: it copies its partitions from their other replicas."
+            f"{_move_advice(node_id, facts.replaceable)}"
         )
         yield Problem("warning", f"Node {node_id} does not serve.", advice, "/brokers")
     for fault in facts.degradations:
@@ -112,6 +124,12 @@ def metadata_problems(facts: MetadataFacts) -> Iterator[Problem]:
     if facts.is_backup_overdue and not facts.no_lease:
         advice = "A restore would lose everything since the last restore point. `ottla backup status` says why."
         yield Problem("warning", "The backup is overdue.", advice, "/brokers")
+
+
+def _move_advice(node_id: int, replaceable: Collection[int]) -> str:
+    if node_id not in replaceable:
+        return ""
+    return f" Or move its replicas to other nodes: `ottla topics reassign --move-off {node_id}`."
 
 
 def _partition_problems(faults: PartitionFaults) -> Iterator[Problem]:
@@ -146,11 +164,13 @@ def silent_node_problem(node_id: int) -> Problem:
     return Problem("notice", f"Node {node_id} does not answer the console.", advice, "/brokers")
 
 
-def node_problems(node_id: int, status: NodeVitals, now_ms: int) -> Iterator[Problem]:
+def node_problems(
+    node_id: int, status: NodeVitals, now_ms: int, replaceable: Collection[int] = ()
+) -> Iterator[Problem]:
     """Yield the problems that only a node itself knows."""
     node, page = f"Node {node_id}", "/brokers"
     if status.lost_logs:
-        advice = f"Its log names the disk error. `ottla topics reassign --move-off {node_id}` moves its replicas."
+        advice = f"Its log names the disk error. Repair the disk, and restart it.{_move_advice(node_id, replaceable)}"
         yield Problem("critical", f"{node} has lost {_count(status.lost_logs, 'log')}.", advice, page)
     if status.damaged_replicas:
         text = f"{node} has {_count(status.damaged_replicas, 'damaged replica')}."

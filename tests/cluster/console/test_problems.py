@@ -3,11 +3,14 @@
 import re
 import shlex
 from collections.abc import Iterable
+from contextlib import nullcontext
 from uuid import uuid4
 
 import pytest
 from msgspec.structs import replace
 
+from ottla.client.maintenance.move_off import moves_off
+from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
 from ottla.cluster.console.history.messages import NodeState, NodeVitals, ReplicaState, TopicState
 from ottla.cluster.console.views.cluster_state import SurveyedCluster
 from ottla.cluster.console.views.group_lag import group_summary, lag_progress, position_lag
@@ -22,9 +25,11 @@ from ottla.cluster.console.views.problems import (
     metadata_problems,
     most_serious_first,
     node_problems,
+    replaceable_nodes,
 )
 from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
 from ottla.cluster.replication.next_record import NextRecord
+from ottla.hosts import Hosts
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 
@@ -142,3 +147,27 @@ def test_a_group_that_waits_for_a_transaction_is_not_stuck(is_pending: bool) -> 
 def test_a_degraded_node_is_named_with_the_reason() -> None:
     (problem,) = metadata_problems(MetadataFacts(3, degradations=[Degradation(2, Reason.BROKEN_LINK, 3)]))
     assert (problem.level, problem.text) == ("warning", "Node 2 is degraded: its link to node 3 is broken.")
+
+
+@pytest.mark.parametrize(
+    ("hosts", "fenced", "is_possible"),
+    [
+        ("abc", [2], False),
+        ("abc", [], False),
+        ("abcd", [2], True),
+        ("abcd", [], True),
+        ("abcd", [2, 4], False),
+        ("abca", [2], False),
+        ("abcb", [2], True),
+    ],
+)
+def test_a_move_is_recommended_only_if_it_is_possible(hosts: str, fenced: list[int], is_possible: bool) -> None:
+    names = dict(enumerate(hosts, 1))
+    replaceable = replaceable_nodes(names, fenced, Hosts(names), 3)
+    down = metadata_problems(MetadataFacts(len(names), [2], replaceable=replaceable))
+    for (problem,) in (down, node_problems(2, NodeVitals(lost_logs=1), NOW_MS, replaceable)):
+        assert ("`ottla topics reassign --move-off 2`" in problem.advice) == is_possible
+    partitions = [PlacedPartition("orders", 0, [1, 2, 3])]
+    racks = {node_id: "" for node_id in names if node_id not in fenced}
+    with nullcontext() if is_possible else pytest.raises(TooFewBrokersError):
+        moves_off([2], partitions, racks, names, partitions, Hosts(names))
