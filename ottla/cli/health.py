@@ -19,8 +19,9 @@ def health(
         ),
     ] = common.DEFAULT_BOOTSTRAP,
 ) -> None:
-    """Exit with 0 if a node is in the cluster and serves clients. For scripts; the Docker image checks /readyz
-    instead.
+    """Exit with 0 if a node is in the cluster and serves clients.
+
+    This is for scripts. The Docker image checks /readyz instead.
     """
     status = common.run(_status(address))
     echo(status)

@@ -24,7 +24,15 @@ KeySeparator = Annotated[
     str,
     typer.Option("--key-separator", "-k", help="Separates key and value: with ':', a:b has the key a and the value b."),
 ]
-Group = Annotated[str, typer.Option("--group", "-g", help="Join this group, and commit offsets.")]
+Group = Annotated[
+    str,
+    typer.Option(
+        "--group",
+        "-g",
+        help="Join this group, and commit offsets. A partition starts at the group's offset, also with "
+        "--from-beginning, or at the oldest record if the group has none.",
+    ),
+]
 Grep = Annotated[str, typer.Option("--grep", metavar="REGEX", help="Only records whose value matches this pattern.")]
 Format = Annotated[
     str,
@@ -193,9 +201,10 @@ def consume(
     from ottla.cli.printing import Printer
     from ottla.cli.reading import Filter, read, read_with_group
 
-    if sum((from_beginning, bool(offset), bool(timestamp), bool(group))) > 1:
+    if sum((from_beginning or bool(group), bool(offset), bool(timestamp))) > 1:
         raise typer.BadParameter(
-            "use only one of --from-beginning, --offset, --timestamp and --group: a group uses its committed offsets"
+            "--offset and --timestamp cannot be combined with each other, with --from-beginning or with --group; "
+            "`ottla groups reset-offsets` moves a group"
         )
     if group and (partition or exit_at_end):
         raise typer.BadParameter(

@@ -49,12 +49,30 @@ from ottla.cli.main.client_config_option import add_client_config_option
 from ottla.cli.security import acls, certs, recovery, users
 from ottla.cli.terminal import echo
 
+_HELP_GROUPS = {
+    "Common commands": ("topics", "produce", "consume", "groups", "cluster", "top"),
+    "Run nodes": ("local", "server", "health"),
+    "Test failures and performance": ("chaos", "demo", "simulate", "bench"),
+    "Write and run handlers": ("new", "run", "retries", "dead-letters"),
+    "Operate a cluster": ("offsets", "transactions", "quorum", "backup", "restore", "stray-logs"),
+    "Security": ("users", "acls", "certs"),
+    "Commands of Kafka": tuple(kafka.TOOLS),
+}
+"""The groups of `ottla --help` and their commands, in the order in which it shows them."""
+
 
 class _Program(TyperGroup):
-    """Treats a closed output pipe, as from `head`, as success; typer would report a failure."""
+    """Groups the commands. Treats a closed output pipe, as from `head`, as success; typer would report a failure."""
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings)
+        ungrouped: dict[str, Any] = dict(self.commands)
+        self.commands = {}
+        for group, names in _HELP_GROUPS.items():
+            for name in names:
+                command = self.commands[name] = ungrouped.pop(name)
+                command.rich_help_panel = group
+        assert not ungrouped, f"add {', '.join(ungrouped)} to _HELP_GROUPS"
         add_client_config_option(self)
 
     def make_context(self, *args: Any, **kwargs: Any) -> Any:
@@ -122,7 +140,7 @@ app.command()(records.produce)
 app.command()(records.consume)
 app.command()(records.offsets)
 for name, tool in kafka.TOOLS.items():
-    app.command(name, context_settings=PASS_ON, rich_help_panel="Commands of Kafka")(tool)
+    app.command(name, context_settings=PASS_ON)(tool)
 app.add_typer(cluster.cluster_app, name="cluster")
 cluster.quorum_app.command()(recover.recover)
 app.add_typer(cluster.quorum_app, name="quorum")

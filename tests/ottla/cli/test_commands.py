@@ -221,6 +221,12 @@ def test_help_tells_the_exit_codes() -> None:
     assert "Exit codes" in said
 
 
+def test_help_groups_the_commands_and_begins_with_the_common_ones() -> None:
+    said = CliRunner().invoke(app, ["--help"]).stdout
+    words = ["Common commands", " topics ", " produce ", " consume ", "Run nodes", " server ", "Security", " acls "]
+    assert sorted(words, key=said.index) == words
+
+
 @pytest.mark.level("nightly")
 def test_a_paused_node_can_be_stopped(ottla: Ottla) -> None:
     ottla("local pause 3")

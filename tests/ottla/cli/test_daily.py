@@ -116,7 +116,10 @@ def test_a_group_goes_on_where_it_was(ottla: Ottla) -> None:
     ottla("topics create shared --partitions 1")
     ottla("produce shared", stdin="a\nb\nc\n")
     assert ottla("consume shared --group readers -n 2").out == "a\nb\n"
-    assert ottla("consume shared --group readers -n 1").out == "c\n"
+    assert ottla("consume shared --group readers --from-beginning -n 1").out == "c\n"
+    assert ottla("consume shared --group newcomers --from-beginning -n 1").out == "a\n"
+    assert ottla("consume shared --group newcomers -n 1").out == "b\n"
+    assert ottla("consume shared --group readers --offset 0").code == 2
 
 
 def test_a_member_that_hangs_is_taken_out(ottla: Ottla, cluster: LocalCluster) -> None:

@@ -153,6 +153,7 @@ MENTIONED = {
     "ottla simulate",
     "ottla dead-letters list",
     "ottla groups describe --members",
+    "ottla groups reset-offsets",
     "ottla local",
     "ottla quorum",
     "ottla retries list",
