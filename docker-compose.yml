@@ -8,7 +8,6 @@
 # This file has no authentication: every client that can reach that address can read, write and delete everything.
 # deploy/compose/secure.yml adds TLS, logins and ACLs.
 # The listeners GRPC, KAFKA and HTTP are for the compose network, those with _HOST for all other clients.
-version: "3.4"
 
 x-node: &node
   image: ottla

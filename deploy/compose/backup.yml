@@ -1,9 +1,10 @@
-# Adds SeaweedFS, an S3 server, to the cluster of docker-compose.yml, for backups and tiered storage:
-#   docker compose -f docker-compose.yml -f deploy/compose/backup.yml up -d
+# Adds SeaweedFS, an S3 server, to the cluster of docker-compose.yml, for backups and tiered storage.
+# Put these lines into a file .env beside docker-compose.yml, and run `docker compose up --build -d --wait`:
+#   COMPOSE_PATH_SEPARATOR=:
+#   COMPOSE_FILE=docker-compose.yml:deploy/compose/backup.yml
 # Its objects are in ./ottla-backups, or in the folder in SEAWEEDFS_DATA, so `docker compose down -v` keeps them.
 # Only the nodes and this machine's programs can reach it. SEAWEEDFS_SECRET replaces its well-known secret.
-# For a secure cluster, add -f deploy/compose/secure.yml as the last file.
-version: "3.4"
+# For a secure cluster, add deploy/compose/secure.yml as the last file.
 
 x-credentials: &credentials
   AWS_ACCESS_KEY_ID: ottla

@@ -1,7 +1,8 @@
 # Adds the page /lab to the console of docker-compose.yml. It kills, pauses and isolates nodes: never use it in production.
-#   docker compose -f docker-compose.yml -f deploy/compose/lab.yml up --build -d
-#   http://127.0.0.1:19391/lab
-version: "3.4"
+# Put these lines into a file .env beside docker-compose.yml, and run `docker compose up --build -d --wait`:
+#   COMPOSE_PATH_SEPARATOR=:
+#   COMPOSE_FILE=docker-compose.yml:deploy/compose/lab.yml
+# The page is at http://127.0.0.1:19391/lab.
 
 x-lab-node: &lab-node
   environment:

@@ -1,9 +1,10 @@
-# Adds Prometheus and Grafana to the cluster of docker-compose.yml:
-#   docker compose -f docker-compose.yml -f deploy/compose/monitoring.yml up -d
+# Adds Prometheus and Grafana to the cluster of docker-compose.yml.
+# Put these lines into a file .env beside docker-compose.yml, and run `docker compose up --build -d --wait`:
+#   COMPOSE_PATH_SEPARATOR=:
+#   COMPOSE_FILE=docker-compose.yml:deploy/compose/monitoring.yml
 # Prometheus, with alerts: http://127.0.0.1:19490
 # Grafana, with the dashboard "Ottla" and without a login: http://127.0.0.1:19491
-# For a secure cluster, add -f deploy/compose/secure.yml as the last file.
-version: "3.4"
+# For a secure cluster, add deploy/compose/secure.yml as the last file.
 
 services:
   prometheus:

@@ -1,9 +1,10 @@
-# Gives the cluster of docker-compose.yml TLS, logins, ACLs that deny by default, and an audit log (docs/guides/security.md):
-#   docker compose -f docker-compose.yml -f deploy/compose/secure.yml up --build -d
-#   export OTTLA_CLIENT_CONFIG=$PWD/ottla-clients/admin.toml
+# Gives the cluster of docker-compose.yml TLS, logins, ACLs that deny by default, and an audit log (docs/guides/security.md).
+# Put these lines into a file .env beside docker-compose.yml, and run `docker compose up --build -d --wait`:
+#   COMPOSE_PATH_SEPARATOR=:
+#   COMPOSE_FILE=docker-compose.yml:deploy/compose/secure.yml
+# Once a node has run with this file, it refuses to start without it.
 # The first start creates the certificates and an admin with a random password, and writes the admin's client
-# configurations to ./ottla-clients, or to the folder in OTTLA_CLIENTS.
-version: "3.4"
+# configurations to ./ottla-clients, or to the folder in OTTLA_CLIENTS. `docker compose logs users` shows how to connect.
 
 x-setup: &setup
   image: ottla
@@ -65,10 +66,13 @@ services:
   node5:
     <<: *secure-node
     volumes: ["secrets5:/etc/ottla/secrets:ro"]
-  # Runs after the nodes: creates the user for Prometheus, and prints the commands to connect.
+  # Runs after the nodes: creates the user for Prometheus, and prints the commands to connect. Then it stays idle,
+  # because `docker compose up --wait` fails if a service exits that no other service depends on.
   users:
     <<: *setup
-    command: [users]
+    init: true
+    entrypoint: [sh, -c, python -m ottla.local.compose_secrets users && touch /run/done && exec sleep infinity]
+    healthcheck: {test: [CMD, test, -e, /run/done], interval: 4s, start_period: 60s}
     depends_on:
       node1: {condition: service_healthy}
       node2: {condition: service_healthy}

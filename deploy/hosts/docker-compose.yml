@@ -1,5 +1,4 @@
 # One node of a cluster that spans several hosts. docs/guides/operations/hosts.md shows how to install it.
-version: "3.4"
 
 services:
   node:

@@ -10,11 +10,14 @@ from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, remov
 from tests.integration.security.test_security_page import blocks
 from tests.needs import find_program
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "seaweedfs"), pytest.mark.timeout(900)]
+pytestmark = [
+    pytest.mark.level("nightly"),
+    pytest.mark.needs("docker", "compose-v2", "seaweedfs"),
+    pytest.mark.timeout(900),
+]
 
 # Tests cannot pull images. This machine's SeaweedFS runs with the user, the command and the volume of the real one.
 LOCAL_SEAWEEDFS = f"""
-version: "3.4"
 services:
   seaweedfs:
     image: ottla
@@ -41,6 +44,7 @@ def test_the_backup_survives_the_loss_of_all_volumes(tmp_path: Path, monkeypatch
         command = ["bash", "-ec", script.replace("docker compose", compose.command)]
         environment = {**os.environ, "OTTLA_HOST": compose.host}
         subprocess.run(command, env=environment, stdin=subprocess.DEVNULL, timeout=COMMAND_S, check=True)
+        compose("up", "-d", "--wait")
         assert compose.ottla(2, "consume orders --from-beginning --exit") == "1\n2\n3\n"
         s3, filer = compose("exec", "-T", "node1", "python", "-c", ANONYMOUS_REQUESTS).decode().splitlines()
         assert "403" in s3

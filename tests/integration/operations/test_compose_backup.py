@@ -1,6 +1,5 @@
 """Runs the compose commands of docs/guides/operations/backup.md on the secure cluster."""
 
-import asyncio
 import os
 import shutil
 import subprocess
@@ -10,10 +9,10 @@ import pytest
 
 import ottla
 import ottla.sync
-from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, docker, removed_afterwards
+from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, removed_afterwards
 from tests.integration.security.test_security_page import blocks
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker")]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2")]
 
 
 def follow(compose: Compose, heading: str, folder: Path) -> None:
@@ -22,12 +21,7 @@ def follow(compose: Compose, heading: str, folder: Path) -> None:
     command = ["bash", "-ec", script.replace("docker compose", compose.command)]
     environment = {**os.environ, "OTTLA_HOST": compose.host}
     subprocess.run(command, cwd=folder, env=environment, stdin=subprocess.DEVNULL, timeout=COMMAND_S, check=True)
-    until_serving(compose)
-
-
-def until_serving(compose: Compose) -> None:
-    asyncio.run(compose.until("healthy", (1, 2, 3)))
-    assert docker("wait", compose("ps", "-a", "-q", "users").decode().strip()) == "0", compose("logs", "users")
+    compose("up", "-d", "--wait")
 
 
 def test_a_restored_cluster_has_its_records_and_logins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -35,8 +29,7 @@ def test_a_restored_cluster_has_its_records_and_logins(tmp_path: Path, monkeypat
     monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
     secure = [ROOT / "deploy/compose/secure.yml"]
     with removed_afterwards(Compose("ottla-backup", "127.0.0.37", overrides=secure)) as compose:
-        compose("up", "-d")
-        until_serving(compose)
+        compose("up", "-d", "--wait")
         compose.ottla(1, "topics create orders")
         compose.ottla(1, "produce orders", b"apple\n")
         follow(compose, "Back up the compose cluster", tmp_path)

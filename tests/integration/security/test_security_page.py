@@ -174,7 +174,7 @@ def test_prometheus_logs_in(terminal: Terminal) -> None:
 def test_the_health_check_of_the_image_speaks_https(terminal: Terminal, protocols: str) -> None:
     """The protocols may also be in the node's file, which the check does not read."""
     settings = f"OTTLA_LISTENERS=HTTP://0.0.0.0:19391 OTTLA_LISTENER_SECURITY_PROTOCOL_MAP={protocols}"
-    assert json.loads(terminal.run(f"{settings} {ROOT}/docker/ready"))["ready"]
+    assert json.loads(terminal.run(f"{settings} {ROOT}/deploy/docker/ready"))["ready"]
     terminal.run("curl --fail --cacert ottla-data/certs/ca.pem https://127.0.0.1:19391/livez")
 
 

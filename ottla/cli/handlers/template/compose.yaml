@@ -1,7 +1,6 @@
 # Three nodes, the topic, and the service: docker compose up --build -d
 # On this machine `ottla topics list` finds the nodes by itself; Kafka clients take 127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293.
 # The web console is at http://127.0.0.1:19391.
-version: "3.4"
 
 x-node: &node
   image: ottla
