@@ -32,6 +32,8 @@ FROM dependencies
 COPY --from=package /package/opt/ottla /opt/ottla
 COPY deploy/docker/ready /usr/local/bin/ottla-ready
 COPY deploy/docker/node.toml /etc/ottla/node.toml
+# The usual values of Kafka's log.dirs. A new volume takes the owner of the folder at which it is mounted.
+RUN install -d -o ottla -g ottla -m 750 /var/lib/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs
 # Kubernetes can check `runAsNonRoot` only for a number.
 USER 999:999
 WORKDIR /var/lib/ottla

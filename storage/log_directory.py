@@ -1,7 +1,7 @@
 """One node's data directory: its owner, its lock, and the partition logs in it.
 
     .lock                         held while a process uses the folder
-    node.meta                     node id and cluster id
+    node.meta                     node id, cluster id, and how the node was configured
     .clean-shutdown               the last process closed every log; removed before anything is loaded
     <topic name>-<partition>/     a log; `partition.meta` holds the topic's UUID, which is its identity (KAFKA-12257)
     <...>.<uuid>-<...>-delete/    a deleted log whose files are being removed
@@ -57,11 +57,15 @@ class LogIdentity(msgspec.Struct, frozen=True):
         return f"{self.topic_name}-{self.partition}"
 
 
-class NodeMeta(msgspec.Struct, frozen=True):
+class NodeMeta(msgspec.Struct, frozen=True, omit_defaults=True):
     """The owner of a data directory; the cluster is None until the first election has chosen its id."""
 
     node_id: int
     cluster_id: str | None
+    is_translated: bool = False
+    """Whether the directory was created with settings that were translated from Kafka's."""
+    access_controls: tuple[str, ...] = ()
+    """The means by which the node restricted its clients when it last ran."""
 
 
 class LogKey(NamedTuple):
@@ -93,10 +97,13 @@ class LogDirectory:
         self._removal_wanted = asyncio.Event()
 
     @classmethod
-    async def open(cls, disk: Disk, *, node_id: int, cluster_id: str | None = None) -> "LogDirectory":
+    async def open(
+        cls, disk: Disk, *, node_id: int, cluster_id: str | None = None, is_translated: bool = False
+    ) -> "LogDirectory":
         """Lock the folder and check that it belongs to this node. This loads no logs.
 
         cluster_id: the folder must belong to this cluster or to none. It is not recorded, because it may be mistyped.
+        is_translated: is recorded only in a new folder.
         Raises DataDirectoryError (in use, not writable, another node's or cluster's), UnreadableFileError.
         """
         try:
@@ -107,7 +114,7 @@ class LogDirectory:
                 "folder"
             ) from error
         try:
-            meta = await _claim(disk, node_id, None)
+            meta = await _claim(disk, NodeMeta(node_id, None, is_translated))
             if cluster_id is not None and meta.cluster_id not in (None, cluster_id):
                 raise DataDirectoryError(
                     f"the data directory belongs to cluster {meta.cluster_id}, but cluster.id is {cluster_id}; check "
@@ -129,7 +136,14 @@ class LogDirectory:
         """Record the cluster's id once it is known. Raises DataDirectoryError if the folder belongs to another cluster,
         OSError.
         """
-        self.meta = await _claim(self.disk, self.meta.node_id, cluster_id)
+        self.meta = await _claim(self.disk, msgspec.structs.replace(self.meta, cluster_id=cluster_id))
+
+    async def set_access_controls(self, access_controls: tuple[str, ...]) -> None:
+        """Record how the node restricts its clients. Raises OSError."""
+        if access_controls != self.meta.access_controls:
+            meta = msgspec.structs.replace(self.meta, access_controls=access_controls)
+            await checkpoint.write(self.disk, META_FILE, msgspec.json.encode(meta), META_VERSION)
+            self.meta = meta
 
     async def load(self, config_for: Callable[[LogIdentity], LogConfig], *, now_ms: int) -> None:
         """Open every log in the folder, and sync what the last process left unsynced.
@@ -430,28 +444,36 @@ def _outcome(made: _Begun | OttlaError) -> PartitionLog | OttlaError:
     return made.log.offline or made.log
 
 
-async def _claim(disk: Disk, node_id: int, cluster_id: str | None) -> NodeMeta:
+def decode_meta(payload: bytes) -> NodeMeta:
+    """Return the owner that the payload of `node.meta` names. Raises UnreadableFileError."""
+    try:
+        return msgspec.json.decode(payload, type=NodeMeta)
+    except msgspec.DecodeError as error:
+        raise UnreadableFileError(f"{META_FILE} is damaged: {error}") from error
+
+
+def read_meta(disk: Disk) -> NodeMeta | None:
+    """Return the owner of a data directory, or None if it is new. Raises UnreadableFileError."""
+    payload = checkpoint.read_known(disk, META_FILE, formats.IDENTITY_FILE)
+    return None if payload is None else decode_meta(payload)
+
+
+async def _claim(disk: Disk, meta: NodeMeta) -> NodeMeta:
     """Check the folder's owner, or take ownership of a new folder. Raises DataDirectoryError, UnreadableFileError,
     OSError.
     """
-    found = checkpoint.read_known(disk, META_FILE, formats.IDENTITY_FILE)
-    meta = NodeMeta(node_id, cluster_id)
-    if found is not None:
-        try:
-            meta = msgspec.json.decode(found, type=NodeMeta)
-        except msgspec.DecodeError as error:
-            raise UnreadableFileError(f"{META_FILE} is damaged: {error}") from error
-        if meta.node_id != node_id:
+    if stored := read_meta(disk):
+        if stored.node_id != meta.node_id:
             raise DataDirectoryError(
-                f"the data directory belongs to node {meta.node_id}, this is node {node_id}; check node.id and log.dir"
+                f"the data directory belongs to node {stored.node_id}, this is node {meta.node_id}; check node.id and "
+                "log.dir"
             )
-        if cluster_id is None or meta.cluster_id == cluster_id:
-            return meta
-        if meta.cluster_id is not None:
+        if meta.cluster_id in (None, stored.cluster_id):
+            return stored
+        if stored.cluster_id is not None:
             raise DataDirectoryError(
-                f"the data directory belongs to cluster {meta.cluster_id}, this is cluster {cluster_id}; "
+                f"the data directory belongs to cluster {stored.cluster_id}, this is cluster {meta.cluster_id}; "
                 "nothing was changed"
             )
-        meta = NodeMeta(node_id, cluster_id)
     await checkpoint.write(disk, META_FILE, msgspec.json.encode(meta), META_VERSION)
     return meta

@@ -51,6 +51,7 @@ def _additional_node(first: NodeConfig, node_id: int, offset: int, machine_name:
         # The first node logs these.
         ignored_keys=(),
         warnings=(),
+        translation=None,
     )
 
 

@@ -163,7 +163,9 @@ class Broker:
     ) -> "Broker":
         """Lock and load the data directory. Raises DataDirectoryError and the storage's errors for unreadable files."""
         disk = environment.disk
-        directory = await LogDirectory.open(disk, node_id=config.node_id, cluster_id=config.cluster_id or None)
+        directory = await LogDirectory.open(
+            disk, node_id=config.node_id, cluster_id=config.cluster_id or None, is_translated=bool(config.translation)
+        )
         data_directory_id = await directory_id.read_or_draw(disk, environment.rng)
         identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
         wall_ms = environment.wall_clock.shown_ms()

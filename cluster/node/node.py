@@ -32,6 +32,7 @@ from ottla.cluster.listeners.grpc.transaction_admin import TransactionServices
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
+from ottla.cluster.node.access.security_removal import record_access_controls, refuse_security_removal
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle
@@ -45,6 +46,7 @@ from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
 from ottla.cluster.settings.cgroup_limits import memory_share
+from ottla.cluster.settings.data_directory import is_outside_volume
 from ottla.cluster.settings.endpoints import (
     PEER,
     Endpoint,
@@ -104,12 +106,10 @@ class Node:
     async def run_node(self) -> None:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
-        if config.ignored_keys:
-            log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(config.ignored_keys))
-        for warning in config.warnings:
-            log.warning("setting ignored", reason=warning)
+        _log_settings(config)
         disk = self._machine.mount(config.log_dir)
         try:
+            refuse_security_removal(disk, config, self.security.access_controls)
             watch = HttpEndpoints(config, listeners(config).values(), self.security)
             watch.counters.tls = self.security.tls_counters
             node_listeners = self._bind(watch)
@@ -173,6 +173,7 @@ class Node:
         self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
         watch.opened(broker, environment.disk, node_listeners.kafka, self._host)
         try:
+            await record_access_controls(broker.directory, self.security.access_controls)
             if self.security.is_configured:
                 self._access = NodeAccess(broker, self.security)
             services = kafka_services(broker, environment, endpoints)
@@ -285,6 +286,9 @@ class Node:
             await listener.serving(True)
         self.serving.set()
         log.info("serving", node=broker.node_id, cluster_id=broker.image.cluster_id)
+        if broker.image.acls and not broker.authorizer.enabled:
+            # A new data directory does not show how its predecessor ran, and a restore may have brought the ACLs.
+            log.warning("the cluster has ACLs, but this node does not enforce them", hint="set authorizer.class.name")
         await self._tell_health(broker, node_listeners, loop_delays)
 
     async def _tell_health(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
@@ -392,6 +396,24 @@ def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: di
         transactions=broker.transactions,
         markers=broker.markers,
     )
+
+
+def _log_settings(config: NodeConfig) -> None:
+    """Log how the given settings were translated, and those that have no effect."""
+    if config.translation:
+        for note in config.translation.notes:
+            log.info("Kafka's settings translated", change=note)
+        for risk in config.translation.risks:
+            log.warning(risk)
+        if is_outside_volume(config.log_dir):
+            log.warning(
+                "the data directory is outside a volume, so the data is lost when the container is recreated",
+                hint=f"mount a volume at {config.log_dir}",
+            )
+    if config.ignored_keys:
+        log.info("settings of Kafka that have no meaning here are ignored", keys=",".join(config.ignored_keys))
+    for warning in config.warnings:
+        log.warning("setting ignored", reason=warning)
 
 
 def _completed(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:

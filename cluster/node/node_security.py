@@ -9,8 +9,10 @@ from ottla.cluster.counters import TlsCounters
 from ottla.cluster.listeners.connection_gate import ConnectionGate
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.node.access.first_admin import has_first_admin
+from ottla.cluster.node.access.security_removal import access_controls
 from ottla.cluster.services.address_quotas import AddressQuotas
-from ottla.cluster.settings.endpoints import PEER, Endpoint, is_loopback, listeners
+from ottla.cluster.settings.endpoints import PEER, Endpoint, listeners
+from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import (
@@ -46,10 +48,11 @@ class NodeSecurity:
         self.certificates: list[ListenerTls] = [each for each in found if each is not None]
         self._reload_asked = asyncio.Event()
         self._sources: SettingsSources | None = None
+        requires_login = any(listener.requires_login for listener in self.listeners.values())
+        self.access_controls = access_controls(config, requires_login=requires_login)
         self.is_configured = bool(
             self.certificates
-            or any(each.requires_login for each in self.listeners.values())
-            or config.authorizer_class_name
+            or self.access_controls
             or has_first_admin(config)
             or config.audit_log_destination in ("file", "topic")
         )
@@ -60,7 +63,7 @@ class NodeSecurity:
         """The image allows insecure listeners, so a forgotten peer listener does not stop the node."""
         peer = listeners(config)[PEER]
         is_open = not (self._protocols[PEER].uses_tls or is_loopback(peer.host))
-        if is_open and (config.authorizer_class_name or any(each.requires_login for each in self.listeners.values())):
+        if is_open and self.access_controls:
             log.warning(
                 "the peer listener has no TLS: whoever reaches it needs no login and has all rights",
                 address=peer.address,

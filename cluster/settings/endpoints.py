@@ -1,10 +1,10 @@
 """Listeners: the addresses that a node binds and those that it advertises."""
 
-import ipaddress
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig
 
 PEER = "PEER"
@@ -50,8 +50,8 @@ def parse_endpoints(key: str, text: str) -> dict[str, Endpoint]:
         if name != PEER and not name.startswith(("GRPC", "KAFKA", "HTTP")):
             raise ConfigurationError(
                 f"{key}: {name} is not a listener; names are PEER, GRPC, KAFKA and HTTP; the last three may have "
-                f"a suffix after an underscore (GRPC_HOST). Rename Kafka's controller listener to PEER, and its "
-                f"other listeners to KAFKA or KAFKA_SUFFIX (docs/start/from-kafka.md)"
+                f"a suffix after an underscore (GRPC_HOST). Kafka's names are translated only together with "
+                f"process.roles and controller.listener.names (docs/start/from-kafka.md)"
             )
         if name in endpoints:
             raise ConfigurationError(f"{key}: {name} is listed twice")
@@ -129,14 +129,6 @@ def open_to_network(endpoints: Iterable[Endpoint]) -> list[str]:
         for each in endpoints
         if each.name != PEER and "." in each.host.replace(":", ".") and not is_loopback(each.host)
     ]
-
-
-def is_loopback(host: str) -> bool:
-    """Whether only this machine can reach the host."""
-    try:
-        return ipaddress.ip_address(host.strip("[]")).is_loopback
-    except ValueError:
-        return host == "localhost" or host.endswith(".localhost")
 
 
 def parse_voters(text: str) -> dict[int, str]:

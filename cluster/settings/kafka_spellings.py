@@ -1,12 +1,11 @@
-"""Translates Kafka's other names for a node's settings, and points out variables that were meant for Kafka."""
+"""Translates Kafka's other names for a node's settings."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings.listener_overrides import split_override
-from ottla.cluster.settings.sources import GivenSetting, environment_name, from_environment
-from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, is_ignored, refusal_reason
+from ottla.cluster.settings.sources import GivenSetting
+from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS
 
 _PRECEDENCE = ("log.dirs", "node.id", "log.retention.ms", "log.retention.minutes", "log.roll.ms")
 """Of two spellings of a key, Kafka uses the one that comes first here, whatever their sources are."""
@@ -40,18 +39,3 @@ def converted_value(setting: GivenSetting) -> Any:
         return max(int(text) * _UNIT_MS[unit], -1)
     except ValueError:
         raise ConfigurationError(f"{setting} is {text!r}: must be a whole number of {unit}") from None
-
-
-def kafka_variable_warnings(environment: Mapping[str, str], keys: Collection[str]) -> Iterator[str]:
-    """Yield a warning for each KAFKA_* variable. keys: all keys that Ottla supports, ignores or refuses by name."""
-    for setting in from_environment(environment, keys, "KAFKA_"):
-        # Bitnami's image has the prefix KAFKA_CFG_.
-        key = setting.key.removeprefix("cfg.")
-        plain = split_override(key)[1]
-        if is_ignored(plain, setting.value):
-            advice = "the setting has no meaning in Ottla"
-        elif plain in keys or refusal_reason(plain):
-            advice = refusal_reason(plain) or f"Ottla reads {environment_name(key)}"
-        else:
-            advice = "Ottla has no such setting"
-        yield f"{setting} has no effect: {advice}"

@@ -86,6 +86,13 @@ class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: 
     first_admin_password_location: Annotated[
         str, Meta(description="A file with that password. It is read only if the cluster has never had a user.")
     ] = ""
+    allow_security_removal: Annotated[
+        bool,
+        Meta(
+            description="Whether a node that last ran with logins or an authorizer may "
+            "[start without them](../guides/authentication.md#removing-logins-or-the-authorizer). Set it for one start."
+        ),
+    ] = False
     audit_log_destination: Annotated[
         str,
         Meta(

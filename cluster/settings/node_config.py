@@ -14,7 +14,10 @@ from msgspec import Meta
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
-from ottla.cluster.settings.kafka_spellings import converted_value, kafka_variable_warnings, resolve_spellings
+from ottla.cluster.settings.data_directory import is_translated, refuse_kafka_data
+from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
+from ottla.cluster.settings.kafka_translation import Translation, describes_kafka_node, translate
+from ottla.cluster.settings.kafka_variables import DEFAULT_LOG_DIR, with_kafka_variables
 from ottla.cluster.settings.listener_overrides import LISTENER_KEYS, replaced_by, split_override
 from ottla.cluster.settings.login_settings import LoginSettings
 from ottla.cluster.settings.masking_rules import parse_masking_rules
@@ -144,7 +147,7 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         ),
     ] = False
     log_dir: Annotated[str, Meta(description="The data directory. It belongs to one node of one cluster.")] = (
-        "ottla-data"
+        DEFAULT_LOG_DIR
     )
     broker_rack: Annotated[
         str, Meta(description="The node's rack. Replicas of a partition are spread over racks. Empty: none.")
@@ -346,6 +349,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
     """The given settings of Kafka that have no meaning here."""
     warnings: tuple[str, ...] = ()
     """Sentences about other settings that were given and have no effect."""
+    translation: Translation | None = None
+    """Set if the settings were written for Kafka."""
     nodes_on_host: int = 1
     """How many nodes `ottla server --nodes` runs with these settings."""
 
@@ -366,7 +371,15 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         return msgspec.structs.replace(self, **changes)
 
 
-NOT_KEYS = ("static", "formation.defaults", "listener.overrides", "ignored.keys", "warnings", "nodes.on.host")
+NOT_KEYS = {
+    "static",
+    "formation.defaults",
+    "listener.overrides",
+    "ignored.keys",
+    "warnings",
+    "translation",
+    "nodes.on.host",
+}
 """The fields of `NodeConfig` that are not settings themselves."""
 _FIELDS = {each.encode_name: each for each in msgspec.structs.fields(NodeConfig) if each.encode_name not in NOT_KEYS}
 
@@ -400,9 +413,14 @@ def load(
         *from_environment(environment, keys),
         *from_assignments(assignments, given_by),
     ]
-    settings, warnings = resolve_spellings({setting.key: setting for setting in given})
+    combined = with_kafka_variables(given, environment, keys, is_translated)
+    settings = {setting.key: setting for setting in combined.settings}
+    translation, problems = None, list[str]()
+    if combined.uses_kafka_variables or describes_kafka_node(settings):
+        settings, translation, problems = translate(settings, has_cluster_id="CLUSTER_ID" in environment)
+    settings, warnings = resolve_spellings(settings)
     values: dict[str, Any] = {}
-    ignored, problems = [], []
+    ignored = []
     for key, setting in settings.items():
         try:
             if _has_effect(setting, keys):
@@ -413,8 +431,10 @@ def load(
             problems.append(str(error))
     if problems:
         raise SettingsNotAcceptedError(*problems) if len(problems) > 1 else ConfigurationError(problems[0])
-    warnings += kafka_variable_warnings(environment, keys)
-    return msgspec.structs.replace(_assemble(values), ignored_keys=tuple(ignored), warnings=tuple(warnings))
+    config = _assemble(values)
+    refuse_kafka_data(config.log_dir)
+    warnings += combined.warnings
+    return msgspec.structs.replace(config, ignored_keys=(*ignored,), warnings=(*warnings,), translation=translation)
 
 
 def known_keys() -> list[str]:

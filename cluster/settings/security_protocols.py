@@ -3,7 +3,8 @@
 from enum import Enum
 
 from ottla.cluster.errors import ConfigurationError
-from ottla.cluster.settings.endpoints import PEER, is_loopback, listeners
+from ottla.cluster.settings.endpoints import PEER, listeners
+from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig
 
 KEY = "listener.security.protocol.map"

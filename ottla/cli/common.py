@@ -26,6 +26,17 @@ T = TypeVar("T")
 
 MAX_WAIT_S = 2.0
 
+
+def reachable_bootstrap(bootstrap: str) -> str:
+    """Return the addresses to use. They differ only in the container of a node that runs with Kafka's variables."""
+    is_own_node = bootstrap == DEFAULT_BOOTSTRAP or set(bootstrap.split(",")) == {"127.0.0.1:9090"}
+    if not is_own_node or not {"KAFKA_PROCESS_ROLES", "KAFKA_CFG_PROCESS_ROLES"} & os.environ.keys():
+        return bootstrap
+    from ottla.cli.translated_node import use_peer_listeners
+
+    return use_peer_listeners() or bootstrap
+
+
 Bootstrap = Annotated[
     str,
     typer.Option(
@@ -35,6 +46,7 @@ Bootstrap = Annotated[
         help="gRPC addresses of one or more nodes, which know the addresses of the others. Of the default "
         "addresses, the first that responds is used.",
         show_default=True,
+        callback=reachable_bootstrap,
     ),
 ]
 DEFAULT_BOOTSTRAP = cluster_view.DEFAULT_BOOTSTRAP

@@ -26,10 +26,10 @@ _KINDS_OF_CALLS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream
 class PeerConnections:
     """Owns the worker's connections."""
 
-    def __init__(self) -> None:
+    def __init__(self, access: PeerAccess | None = None) -> None:
         self.bootstrap: list[str] = []
         """The addresses of all peer listeners. The list changes in place."""
-        self._access = PeerAccess(-1, "", [], None)
+        self._access = access or PeerAccess(-1, "", [], None)
         self._channels: dict[PeerListener, grpc.aio.Channel] = {}
         self._plain: set[PeerListener] = set()
         """The peers that listen without TLS, while the cluster changes to TLS."""

@@ -5,7 +5,8 @@ from collections.abc import Mapping
 from ottla.cluster.console.site.errors import ConsoleDeniedError
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.settings.endpoints import Endpoint, is_loopback
+from ottla.cluster.settings.endpoints import Endpoint
+from ottla.cluster.settings.loopback import is_loopback
 
 _ALL_ADDRESSES = ("0.0.0.0", "[::]")
 

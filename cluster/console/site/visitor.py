@@ -19,7 +19,7 @@ from ottla.cluster.security.authentication.authenticator import Authenticator
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import ANONYMOUS, Caller
-from ottla.cluster.settings.endpoints import is_loopback
+from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import Metadata

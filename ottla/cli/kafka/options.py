@@ -98,7 +98,7 @@ def perform(asked: argparse.Namespace, work: Callable[[str], Coroutine[Any, Any,
 
     async def configure_and_work() -> int:
         COMMAND_CONFIG.set(client_config(asked))
-        return await work(await grpc_listeners(asked.bootstrap_server))
+        return await work(common.reachable_bootstrap(await grpc_listeners(asked.bootstrap_server)))
 
     code = common.run(configure_and_work())
     if code:

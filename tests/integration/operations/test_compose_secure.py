@@ -17,24 +17,28 @@ import pytest
 import ottla
 import ottla.sync
 from tests.integration.groups_lab import until
-from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
+from tests.integration.operations.compose import ROOT, Compose, removed_afterwards
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2"), pytest.mark.timeout(900)]
 
 HOST = "127.0.0.29"
 SECURE = ROOT / "deploy/compose/secure.yml"
 PROMETHEUS = shutil.which("prometheus")
 # Tests cannot pull images. This machine's Prometheus runs with the user, the secret and the volumes of the real one.
+# Grafana, and Prometheus if it is not installed, are replaced by idle processes.
+IDLE = "{image: ottla, init: true, healthcheck: {disable: true}, entrypoint: [sleep, infinity]}"
 LOCAL_PROMETHEUS = f"""
-version: "3.4"
-services:
-  prometheus:
     image: ottla
     user: nobody
     healthcheck: {{disable: true}}
     entrypoint: [/prometheus-program, --config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/tmp/data]
-    volumes: ["{PROMETHEUS or "/dev/null"}:/prometheus-program:ro"]
+    volumes: ["{PROMETHEUS}:/prometheus-program:ro"]
+"""
+STAND_INS = f"""
+services:
+  grafana: {IDLE}
+  prometheus: {LOCAL_PROMETHEUS if PROMETHEUS else IDLE}
 """
 
 
@@ -52,14 +56,11 @@ def status_of(path: str, ca: Path, login: str = "") -> int:
 def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     clients = tmp_path / "clients"
     monkeypatch.setenv("OTTLA_CLIENTS", str(clients))
-    (tmp_path / "prometheus.yml").write_text(LOCAL_PROMETHEUS, encoding="utf-8")
+    (tmp_path / "prometheus.yml").write_text(STAND_INS, encoding="utf-8")
     files = [ROOT / "deploy/compose/monitoring.yml", SECURE, tmp_path / "prometheus.yml"]
     with removed_afterwards(Compose("ottla-secure", HOST, overrides=files)) as compose:
-        compose("up", "-d", "users", *(["prometheus"] if PROMETHEUS else []))
-        asyncio.run(compose.until("healthy", (1, 2, 3)))
-        users = compose("ps", "-a", "-q", "users").decode().strip()
-        assert docker("wait", users) == "0", compose("logs", "users")
-        assert f"OTTLA_CLIENT_CONFIG={clients}/admin.toml" in docker("logs", users)
+        compose("up", "-d", "--wait")
+        assert f"OTTLA_CLIENT_CONFIG={clients}/admin.toml" in compose("logs", "users").decode()
         assert {stat.S_IMODE(each.stat().st_mode) for each in clients.iterdir()} == {0o600}
         assert {each.stat().st_uid for each in clients.iterdir()} == {SECURE.stat().st_uid}
         _clients_on_both_sides(compose, clients)
@@ -81,6 +82,17 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
         assert "orders" in compose.ottla(2, "topics list")
         if PROMETHEUS:
             asyncio.run(until(_all_nodes_are_scraped, "Prometheus has scraped both pages of three nodes"))
+        _a_start_without_the_file_is_refused(compose)
+
+
+def _a_start_without_the_file_is_refused(secure: Compose) -> None:
+    plain = Compose(secure.project, HOST)
+    secure("kill", "node1", "node2", "node3")
+    with pytest.raises(AssertionError, match=r"unhealthy|exited"):
+        plain("up", "-d", "--wait")
+    assert b"last ran with logins and an authorizer" in plain("logs")
+    secure("up", "-d", "--wait")
+    assert "apple" in secure.ottla(3, "consume orders --from-beginning --exit")
 
 
 def _all_nodes_are_scraped() -> bool:

@@ -1,7 +1,11 @@
-"""The compose file of docs/start/from-kafka.md, which is Apache's example moved to Ottla."""
+"""Configurations that were written for Kafka run with Ottla's image: Apache's, and that of docs/start/from-kafka.md."""
 
+import json
 import random
-import re
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from pathlib import Path
 
 import confluent_kafka
@@ -10,40 +14,103 @@ from confluent_kafka.admin import AdminClient
 from confluent_kafka.cimpl import NewTopic
 
 from ottla.local.ports import free_base_port
-from tests.integration.operations.compose import ROOT, Compose, build
+from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node
+from tests.integration.operations.compose import Compose, build
+from tests.integration.security.test_security_page import blocks
 from tests.timeouts import LIMIT_S
 
-pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(900)]
+needs_compose = pytest.mark.needs("docker", "compose-v2")
 
 
-def test_the_compose_file_of_the_page_serves_kafka_clients(tmp_path: Path) -> None:
-    (text,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/start/from-kafka.md").read_text("utf-8"), re.DOTALL)
-    base_port = free_base_port(3, random.Random())
-    for node, port in enumerate(("29092", "39092", "49092"), 1):
-        text = text.replace(port, str(base_port + node))
-    (tmp_path / "compose.yml").write_text(text, encoding="utf-8")
+@contextmanager
+def running(folder: Path, text: str) -> Iterator[Compose]:
+    (folder / "compose.yml").write_text(text, encoding="utf-8")
     build(Compose("ottla-from-kafka"))
-    compose = Compose("ottla-from-kafka", file=tmp_path / "compose.yml")
+    compose = Compose(f"ottla-{folder.name}", file=folder / "compose.yml")
     try:
-        compose("up", "-d")
-        settings = {"bootstrap.servers": f"localhost:{base_port + 1}"}
-        admin = AdminClient({**settings})
-        while len(admin.list_topics(timeout=LIMIT_S).brokers) < 3:
-            admin.poll(0.2)
-        admin.create_topics([NewTopic("moved", 3, 3)])["moved"].result(LIMIT_S)
-        producer = confluent_kafka.Producer({**settings})
-        for partition in range(3):
-            producer.produce("moved", b"%d" % partition, partition=partition)
-        assert producer.flush(LIMIT_S) == 0
-        consumer = confluent_kafka.Consumer({**settings, "group.id": "moved", "auto.offset.reset": "earliest"})
-        consumer.subscribe(["moved"])
-        values = {record.value() for record in consumer.consume(3, LIMIT_S)}
-        consumer.close()
-        assert values == {b"0", b"1", b"2"}
-        assert b"moved" in compose("exec", "-T", "kafka-1", "ottla", "topics", "list")
-        compose("exec", "-T", "kafka-1", "ottla-ready")
-        logs = compose("logs")
-        assert logs.count(b"share.coordinator.state.topic.min.isr") == 3
-        assert b"other users can read" not in logs
+        compose("up", "-d", "--wait")
+        yield compose
     finally:
-        compose("down", "-v")
+        compose("down", "-v", "-t", "0")
+
+
+def compose_file(variables_by_service: Mapping[str, Mapping[str, str]], base_port: int) -> str:
+    services = {
+        name: {"image": "ottla", "hostname": name, "ports": [f"127.0.0.1:{port}:9092"], "environment": variables}
+        for port, (name, variables) in enumerate(variables_by_service.items(), base_port + 1)
+    }
+    return json.dumps({"services": services})
+
+
+def assert_kafka_clients_are_served(port: int, nodes: int) -> None:
+    settings = {"bootstrap.servers": f"localhost:{port}"}
+    admin = AdminClient({**settings})
+    admin.create_topics([NewTopic("moved", 3, nodes)])["moved"].result(LIMIT_S)
+    assert len(admin.list_topics(timeout=LIMIT_S).brokers) == nodes
+    producer = confluent_kafka.Producer({**settings, "transactional.id": "moved"})
+    producer.init_transactions(LIMIT_S)
+    producer.begin_transaction()
+    for partition in range(3):
+        producer.produce("moved", b"%d" % partition, partition=partition)
+    producer.commit_transaction(LIMIT_S)
+    consumer = confluent_kafka.Consumer({**settings, "group.id": "moved", "auto.offset.reset": "earliest"})
+    consumer.subscribe(["moved"])
+    values = {record.value() for record in consumer.consume(3, LIMIT_S)}
+    consumer.commit(asynchronous=False)
+    consumer.close()
+    assert values == {b"0", b"1", b"2"}
+
+
+@needs_compose
+@pytest.mark.parametrize("nodes", [1, 3])
+def test_apaches_examples_run_with_only_the_image_changed(tmp_path: Path, nodes: int) -> None:
+    base_port = free_base_port(3, random.Random())
+    cluster = {f"kafka-{node_id}": combined_node(node_id, base_port + node_id) for node_id in (1, 2, 3)}
+    services = cluster if nodes == 3 else {"broker": single_node(base_port + 1)}
+    with running(tmp_path, compose_file(services, base_port)) as compose:
+        assert_kafka_clients_are_served(base_port + 1, nodes)
+        ottla = ("exec", "-T", max(services), "ottla")
+        assert sorted(compose(*ottla, "consume", "moved", "--from-beginning", "--exit").split()) == [b"0", b"1", b"2"]
+        tool = (
+            "kafka-console-consumer --bootstrap-server localhost:19092 --topic moved --from-beginning --max-messages 3"
+        )
+        assert sorted(compose(*ottla, *tool.split()).split()) == [b"0", b"1", b"2"]
+        assert b"moved" in compose(*ottla, "groups", "list")
+        compose(*ottla, "cluster", "check", "--nodes", str(nodes), "--wait", "60s")
+        logs = compose("logs").decode()
+        for line in ("is PEER://0.0.0.0", "CLUSTER_ID is not used", "outside a volume"):
+            assert logs.count(line) == nodes
+        assert logs.count("the offsets of groups have one replica") == (3 if nodes == 3 else 0)
+
+
+@needs_compose
+def test_the_compose_file_of_the_page_keeps_its_data(tmp_path: Path) -> None:
+    (text,) = blocks("docs/start/from-kafka.md", "A compose file", "yaml")
+    (script,) = blocks("docs/start/from-kafka.md", "A compose file", "sh")
+    port = free_base_port(1, random.Random()) + 1
+    text = text.replace("127.0.0.1:9092", f"127.0.0.1:{port}").replace("localhost:9092", f"localhost:{port}")
+    with running(tmp_path, text) as compose:
+        command = ["bash", "-ec", script.replace("docker compose", compose.command)]
+        output = subprocess.check_output(command, stdin=subprocess.DEVNULL, text=True)
+        assert "is KAFKA_HOST://" in output
+        assert "outside a volume" not in output
+        assert "other users can read" not in output
+        compose("down")
+        compose("up", "-d", "--wait")
+        assert b"orders" in compose("exec", "-T", "broker", "ottla", "topics", "list")
+        assert_kafka_clients_are_served(port, 1)
+
+
+def test_the_file_that_kafka_ships_starts_a_node(tmp_path: Path) -> None:
+    port = free_base_port(3, random.Random()) + 1
+    text = SERVER_PROPERTIES.replace("/tmp/kraft-combined-logs", str(tmp_path / "logs"))
+    # Tests cannot use fixed ports, which includes those of the added listeners.
+    text = text.replace("CONTROLLER://:9093", "CONTROLLER://:9093,GRPC://:0,HTTP://:0")
+    file = tmp_path / "server.properties"
+    file.write_text(text.replace(":9092", f":{port}").replace(":9093", f":{port + 1}"), encoding="utf-8")
+    with subprocess.Popen([sys.executable, "-m", "ottla", "server", "--config", file]) as node:
+        try:
+            assert_kafka_clients_are_served(port, 1)
+        finally:
+            node.kill()
