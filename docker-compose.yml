@@ -10,10 +10,9 @@
 # The listeners GRPC, KAFKA and HTTP are for the compose network, those with _HOST for all other clients.
 
 x-node: &node
+  # Only node1 builds the image. Several builds of one name would replace each other's result.
   image: ottla
-  build:
-    context: .
-    network: host
+  pull_policy: never
   restart: unless-stopped
   init: true
   # A node waits up to safe.stop.timeout.ms, a minute, until the others can spare it.
@@ -40,6 +39,9 @@ x-grown: &grown
 services:
   node1:
     <<: *node
+    build:
+      context: .
+      network: host
     hostname: node1
     ports:
       - ${OTTLA_HOST:-127.0.0.1}:19091:9091

@@ -8,9 +8,7 @@
 
 x-setup: &setup
   image: ottla
-  build:
-    context: .
-    network: host
+  pull_policy: never
   user: root
   entrypoint: [python, -m, ottla.local.compose_secrets]
   healthcheck: {disable: true}
