@@ -117,7 +117,7 @@ faults = [{ kinds = ["KIND"], roles = ["leader"], at = 1, seconds = 3 }]
 """
 
 
-@pytest.mark.parametrize("kind", ["kill", "pause"])
+@pytest.mark.parametrize("kind", ["kill", "pause", "restart", "isolate"])
 def test_a_chaos_test_injects_faults_into_containers(compose: Compose, kind: str, tmp_path: Path) -> None:
     asyncio.run(compose.until("healthy", (1, 2, 3)))
     scenario = tmp_path / "scenario.toml"

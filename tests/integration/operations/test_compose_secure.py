@@ -40,6 +40,13 @@ services:
   grafana: {IDLE}
   prometheus: {LOCAL_PROMETHEUS if PROMETHEUS else IDLE}
 """
+CHAOS = f"""
+seconds = 8
+workload = {{ rate = 5, producers = ["publish", "kafka"], groups = [["kafka"], ["consume"]], kafka_offset_clients = 1 }}
+transactions = {{ processors = ["kafka"], readers = ["kafka"], rate = 1 }}
+guarantees = {{ downtime_seconds = {LIMIT_S} }}
+faults = [{{ kinds = ["isolate"], roles = ["leader"], at = 0, until_failover = true }}]
+"""
 
 
 def status_of(path: str, ca: Path, login: str = "") -> int:
@@ -82,7 +89,15 @@ def test_one_command_gives_a_secure_cluster(tmp_path: Path, monkeypatch: pytest.
         assert "orders" in compose.ottla(2, "topics list")
         if PROMETHEUS:
             asyncio.run(until(_all_nodes_are_scraped, "Prometheus has scraped both pages of three nodes"))
+        _a_chaos_test_logs_in(compose, tmp_path)
         _a_start_without_the_file_is_refused(compose)
+
+
+def _a_chaos_test_logs_in(secure: Compose, folder: Path) -> None:
+    (folder / "secure.toml").write_text(CHAOS, encoding="utf-8")
+    chaos = Compose(secure.project, HOST, overrides=[ROOT / "deploy/compose/chaos.yml"])
+    arguments = "run", "/test/secure.toml", "--yes", "--out", "/test/report"
+    assert b"PASS" in chaos("run", "--rm", "-T", "--volume", f"{folder}:/test", "chaos", *arguments)
 
 
 def _a_start_without_the_file_is_refused(secure: Compose) -> None:

@@ -21,7 +21,8 @@ STEPS = [
 ]
 """Each command and its output, in which `...` stands for any text."""
 HOST, OWNER = "127.0.0.59", 1234
-INCONCLUSIVE = "INCONCLUSIVE: The host was overloaded"
+OVERLOADED = re.compile(r"INCONCLUSIVE: .*host was overloaded")
+"""The page allows this verdict, and no test may fail because its machine is busy."""
 
 
 def test_the_readme_has_the_same_commands() -> None:
@@ -62,7 +63,7 @@ def test_the_page_leads_to_a_chaos_report(tmp_path: Path) -> None:
         try:
             for command, expected in STEPS:
                 code, output = run(command)
-                if INCONCLUSIVE in output:
+                if OVERLOADED.search(output):
                     continue
                 assert code == 0, output
                 assert re.fullmatch(_pattern(expected), output), f"{command}\n{output}"
