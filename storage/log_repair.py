@@ -218,8 +218,7 @@ class _Rewrite:
                 await self._swap(fresh, repaired)
             finally:
                 if fresh not in log.segments:
-                    fresh.file.close()
-                    await log.files.remove_rewritten()
+                    await log.files.abandon_rewritten(fresh)
 
     def _require_room(self, size_bytes: int) -> None:
         if (missing := size_bytes + self._reserve_bytes - self._log.disk.free_bytes()) > 0:

@@ -3,6 +3,7 @@
 All other modules get segments here and read them through `Segment.file`.
 """
 
+from ottla.concurrency import cancelled_by_us
 from ottla.storage.disk import Disk, DiskFile
 from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment
@@ -73,6 +74,16 @@ class SegmentFiles:
         Raises OSError.
         """
         self.disk.rename(f"{self.folder}/{REWRITTEN_FILE}", segment.path)
+
+    async def abandon_rewritten(self, segment: Segment) -> None:
+        """Close and remove a rewritten segment that will not be used. Raises OSError, unless this task is cancelled."""
+        segment.file.close()
+        try:
+            await self.remove_rewritten()
+        except OSError:
+            # The error would replace the cancellation, and a caller that handles it would keep the node running.
+            if not cancelled_by_us():
+                raise
 
     async def remove_rewritten(self) -> None:
         """Remove a rewritten segment that was abandoned or left behind by a crash. Raises OSError."""

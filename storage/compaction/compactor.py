@@ -246,8 +246,7 @@ class _Run:
                 raise _Interrupted
         finally:
             if fresh not in log.segments:
-                fresh.file.close()
-                await log.files.remove_rewritten()
+                await log.files.abandon_rewritten(fresh)
         found = [segment.size for segment in group if segment in self._found]
         made = sum(segment.size for segment in group) - sum(found)
         self._done += len(found)

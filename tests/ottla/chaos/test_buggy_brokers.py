@@ -41,6 +41,7 @@ from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.draft import Draft
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.soft_state import health_judge
+from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.disk import SimDisk
 from ottla.lab.pausable_loop import NODE
@@ -280,6 +281,11 @@ def the_leader_refuses_records_for_eight_seconds(patch: pytest.MonkeyPatch) -> N
         return original(partition, *args, **kwargs)
 
     wrap(patch, Partition, "append_as_leader", append)
+
+
+@found_by(replace(FAILOVER, faults=(FaultRule(("pause",), ("leader",), at=1, until_failover=True),)), "no-failover")
+def no_lease_ever_expires(patch: pytest.MonkeyPatch) -> None:
+    patch.setattr(BrokerLeases, "expired", lambda *_: [])
 
 
 @found_by(SLOW_DISK, "no-adaptation")
