@@ -11,17 +11,22 @@ SECONDS ?= 600
 SEED ?=
 SEEDS ?= 50
 # pytest-xdist's workers: one more than there are usable cores, since tests also wait.
-JOBS ?= $(shell expr $$(nproc) + 1)
+JOBS ?= $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
 # More options: pytest's for `make test`, or those of `make compare`.
 MORE ?=
 # Byte code is written even where the environment forbids it: else each worker recompiles all tests.
 TEST = PYTHONDONTWRITEBYTECODE= $(BIN)/pytest -n $(JOBS) --dist worksteal
+# The code for Linux is unreachable on other systems.
+MYPY_FOR = $(BIN)/mypy --no-warn-unreachable --platform
+# What runs on Windows.
+CLIENTS = __main__ app bench certificates child_process cli client database dead_letters django fsync object_store \
+	payloads retries stop_signals sync testing
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
 .PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
 help:            ## list the targets
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):[^#]*## /  make \1\t/' | expand -t 20
+	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 setup: $(STAMP)  ## a virtual environment with Ottla (editable) and the development tools
 	@# A third of a command's start, where Python is told not to write bytecode (PYTHONDONTWRITEBYTECODE).
@@ -68,6 +73,9 @@ check: setup     ## lint, types, import contracts, buf lint, workflows, tidy
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
+	$(MYPY_FOR) darwin --cache-dir .mypy_cache/darwin -p ottla
+	$(MYPY_FOR) win32 --cache-dir .mypy_cache/win32 --follow-imports silent --exclude '/(chaos|template)/' \
+		$(CLIENTS:%=-p ottla.%)
 	$(BIN)/lint-imports
 	$(BIN)/buf lint
 	$(BIN)/zizmor --quiet --offline .github

@@ -12,6 +12,12 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from typing import Any
 
+if sys.platform == "win32":
+    KILL = signal.SIGTERM
+    """Windows cannot send signals: `os.kill` ends the process at once."""
+else:
+    KILL = signal.SIGKILL
+
 
 class ChildProcess:
     """Controls one process. The child must end when `connection` closes, so that it does not outlive its parent."""
@@ -29,12 +35,14 @@ class ChildProcess:
 
     @classmethod
     def spawn(cls, *arguments: str, **options: Any) -> "ChildProcess":
-        """Start Python with the connection as its standard input, in any thread. options: for Popen. Raises OSError."""
+        """Start Python, which gets its end from `parent_connection`. options: for Popen. Raises OSError.
+
+        Any thread may call it.
+        """
         ours, theirs = socket.socketpair()
         with theirs, ExitStack() as on_failure:
             on_failure.enter_context(ours)
-            # Its own process group keeps Ctrl-C away. If the parent is killed, the kernel ends a paused orphaned group.
-            process = subprocess.Popen([sys.executable, *arguments], stdin=theirs.fileno(), process_group=0, **options)
+            process = _start(arguments, theirs, options)
             on_failure.pop_all()
         return cls(process.pid, ours, process.wait)
 
@@ -50,16 +58,48 @@ class ChildProcess:
     def send_signal(self, number: signal.Signals) -> None:
         """Send a signal unless the process has ended."""
         if not self.has_ended:
-            self.was_stopped |= number in (signal.SIGTERM, signal.SIGKILL)
-            with suppress(ProcessLookupError):
+            self.was_stopped |= number in (signal.SIGTERM, KILL)
+            # Windows denies access to a process that has just ended.
+            with suppress(PermissionError if sys.platform == "win32" else ProcessLookupError):
                 os.kill(self.pid, number)
 
     async def stop(self, number: signal.Signals, grace_s: float | None = None) -> bool:
         """Send a signal, and SIGKILL after `grace_s`. Returns whether the process has ended before that."""
         self.send_signal(number)
         ended, _ = await asyncio.wait([self.exit_code()], timeout=grace_s)
-        self.send_signal(signal.SIGKILL)
+        self.send_signal(KILL)
         return bool(ended)
+
+
+def _start(arguments: Sequence[str], connection: socket.socket, options: dict[str, Any]) -> subprocess.Popen[bytes]:
+    """Start Python in a process group of its own, which keeps Ctrl-C away."""
+    if sys.platform == "win32":
+        # A socket cannot be inherited there, only shared with one process. A virtual environment's python.exe starts
+        # a second process, so this starts the real interpreter in its place, as multiprocessing does.
+        process = subprocess.Popen(
+            [getattr(sys, "_base_executable", sys.executable), *arguments],
+            stdin=subprocess.PIPE,
+            creationflags=subprocess.CREATE_NEW_PROCESS_GROUP,
+            env=options.pop("env", os.environ) | {"__PYVENV_LAUNCHER__": sys.executable},
+            **options,
+        )
+        assert process.stdin is not None
+        with process.stdin:
+            process.stdin.write(connection.share(process.pid))
+        return process
+    # If the parent is killed, the kernel ends a paused orphaned group.
+    return subprocess.Popen([sys.executable, *arguments], stdin=connection.fileno(), process_group=0, **options)
+
+
+def parent_connection() -> socket.socket:
+    """Return the connection in a process that `ChildProcess.spawn` has started. Its standard input is then empty."""
+    if sys.platform == "win32":
+        return socket.fromshare(sys.stdin.buffer.read())
+    connection = socket.socket(fileno=os.dup(0))
+    nothing = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(nothing, 0)
+    os.close(nothing)
+    return connection
 
 
 class RestartBackoff:

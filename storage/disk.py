@@ -6,7 +6,6 @@ disk's root, with `/` between names.
 """
 
 import errno
-import resource
 from collections.abc import Callable, Sequence
 from typing import Protocol, TypeVar
 
@@ -167,6 +166,9 @@ def shortage(doing: str, error: OSError) -> DiskFullError | None:
     if error.errno in DISK_FULL_ERRNOS:
         return DiskFullError(f"could not {doing}: {error.strerror}; free some space, no data was lost")
     if error.errno == errno.EMFILE:
+        # Not at the top, because commands that read log files also run on Windows.
+        import resource
+
         limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         return TooManyFilesError(
             f"could not {doing}: this process has reached its limit of {limit} open files and connections (ulimit "

@@ -1,10 +1,12 @@
 """System calls that wait for the device; they run in RealDisk's threads."""
 
 import ctypes
-import fcntl
 import os
 import sys
+from contextlib import suppress
 from functools import cache
+
+from ottla.fsync import sync_file, sync_folder
 
 _SYNCFS_REPORTS_ERRORS_SINCE = (5, 8)
 WRITE_AND_WAIT = 7
@@ -42,11 +44,10 @@ def sync_file_system(fd: int) -> None:
 
 def sync_data(fd: int) -> None:
     """Sync a file's data and its length. Raises OSError."""
-    if sys.platform == "darwin":
-        # fsync on macOS leaves the data in the drive's cache.
-        fcntl.fcntl(fd, fcntl.F_FULLFSYNC)
-    else:
+    if sys.platform == "linux":
         os.fdatasync(fd)
+    else:
+        sync_file(fd)
 
 
 def write_data(fd: int) -> None:
@@ -66,11 +67,5 @@ def write_data(fd: int) -> None:
 
 def sync_path(path: str) -> None:
     """Sync the names in a folder; does nothing if the folder no longer exists. Raises OSError."""
-    try:
-        fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    except FileNotFoundError:
-        return
-    try:
-        os.fsync(fd)
-    finally:
-        os.close(fd)
+    with suppress(FileNotFoundError):
+        sync_folder(path)

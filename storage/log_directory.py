@@ -253,6 +253,11 @@ class LogDirectory:
     def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
+        if self.disk.exists(folder) and folder not in self.disk.list(""):
+            return DataDirectoryError(
+                f"this file system ignores case, so {folder} is the folder of another topic; give the topic another "
+                "name, or put log.dir on a case-sensitive volume"
+            )
         if self.disk.exists(folder if folder in self.failed else f"{folder}/{IDENTITY_FILE}"):
             return DataDirectoryError(
                 f"folder {folder} has a log that cannot be opened, or one of another topic than {identity.topic_id}"

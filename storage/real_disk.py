@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from ottla.concurrency import run_uncancelled
+from ottla.fsync import sync_file
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock
@@ -435,4 +436,4 @@ def _write_synced(full: str, data: Buffer) -> None:
     with Path(full).open("wb") as file:
         file.write(data)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())

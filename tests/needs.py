@@ -2,6 +2,7 @@
 
 import os
 import shutil
+import socket
 import subprocess
 import sys
 from collections.abc import Callable, Mapping
@@ -16,6 +17,8 @@ from tests.tracked import ROOT
 
 SHARED = ROOT.parent / "shared"
 """The maintainers' folder with other projects' test suites. A plain clone lacks it."""
+WINDOWS_PYTHON = SHARED / "tools/windows-python"
+"""Runs CPython for Windows under Wine."""
 SKIP_PREFIX = "needs "
 
 
@@ -51,6 +54,15 @@ def _can_boot_hosts() -> bool:
     return has_python and bool(find_cgroup_root()) and _installed("systemctl", "curl", "openssl", "ps")
 
 
+def _has_loopback_addresses() -> bool:
+    """macOS has only 127.0.0.1."""
+    try:
+        socket.create_server(("127.0.0.2", 0)).close()
+    except OSError:
+        return False
+    return True
+
+
 def _has_docker() -> bool:
     return succeeds("docker", "info") and (succeeds("docker", "compose", "version") or _installed("docker-compose"))
 
@@ -67,7 +79,9 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "jq": partial(_installed, "jq"),
     "kubectl": partial(_installed, "kubectl"),
     "kubernetes": partial(_installed, "etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler", "kubectl"),
+    "linux": lambda: sys.platform == "linux",
     "loop-devices": can_mount,
+    "loopback-addresses": _has_loopback_addresses,
     "network-namespaces": lambda: os.geteuid() == 0 and _installed("ip", "nft", "unshare"),
     "nginx": partial(_installed, "nginx"),
     "node": partial(_installed, "node", "npm"),
@@ -80,6 +94,7 @@ CHECKS: Mapping[str, Callable[[], bool]] = {
     "shared": SHARED.exists,
     "spin": partial(_installed, "spin", "gcc"),
     "systemd": _can_boot_hosts,
+    "wine": lambda: _installed("wine") and WINDOWS_PYTHON.exists(),
 }
 
 

@@ -1,11 +1,11 @@
 """The file in the first node's data directory that says how many nodes the host has."""
 
-import os
 from pathlib import Path
 
 from ottla.certificates.secret_files import replace_file
 from ottla.cluster.host.sizing import COUNTS
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig
+from ottla.fsync import sync_folder
 from ottla.node_ids import NODES_PER_HOST_MAX, host_node_ids
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import FILE_MODE, FOLDER_MODE
@@ -38,8 +38,4 @@ def store_count(first: NodeConfig, count: int) -> None:
         path.mkdir(FOLDER_MODE, parents=True, exist_ok=True)
     replace_file(folder / COUNT_FILE, b"%d\n" % count, FILE_MODE)
     for path in (folder, folder.parent):
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
+        sync_folder(path)

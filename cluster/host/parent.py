@@ -132,6 +132,8 @@ class Parent:
 
     def _handle_next_signal(self) -> None:
         wait_s = min(max(self._supervision.deadline_s - _now_s(), WAIT_MIN_S), WAIT_MAX_S)
+        if sys.platform != "linux":
+            raise AssertionError("run_host refuses other systems")
         received = signal.sigtimedwait(self._signals, wait_s)
         number = received and received.si_signo
         if number in (signal.SIGTERM, signal.SIGINT):

@@ -1,11 +1,9 @@
 """Process statistics from the operating system."""
 
-import os
 import resource
-from pathlib import Path
 from typing import NamedTuple
 
-SELF = Path("/proc/self")
+import psutil
 
 
 class ProcessFacts(NamedTuple):
@@ -27,15 +25,8 @@ def process_facts() -> ProcessFacts:
     max_files = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     cpu_s = used.ru_utime + used.ru_stime
     try:
-        fields = (SELF / "stat").read_text(encoding="ascii").rpartition(")")[2].split()
-        boot = (Path("/proc/stat").read_text(encoding="ascii")).partition("btime ")[2].split()[0]
-        return ProcessFacts(
-            cpu_s,
-            int(fields[21]) * os.sysconf("SC_PAGE_SIZE"),
-            len(os.listdir(SELF / "fd")),
-            max_files,
-            int(boot) + int(fields[19]) / os.sysconf("SC_CLK_TCK"),
-        )
-    except (OSError, IndexError, ValueError):
-        # Not Linux: only the peak memory is available.
+        process = psutil.Process()
+        return ProcessFacts(cpu_s, process.memory_info().rss, process.num_fds(), max_files, process.create_time())
+    except (OSError, psutil.Error):
+        # Linux answers through files, which a process at its limit cannot open. It counts the peak memory in KiB.
         return ProcessFacts(cpu_s, used.ru_maxrss * 1024, 0, max_files, 0.0)

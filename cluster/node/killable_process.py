@@ -7,7 +7,7 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
-from ottla.cluster.node.pid_file import read_pid_file, start_time, write_pid_file
+from ottla.cluster.node.pid_file import read_pid_file, start_stamp, write_pid_file
 
 HELPER = (sys.executable, "-I", "-S", str(Path(__file__).with_name("lab_helper.py")))
 KILLED = 128 + signal.SIGKILL
@@ -31,7 +31,7 @@ class KillableProcess:
         """
         pid_file = None if self._config is None or self.is_stopping else self._config.with_suffix(".pid")
         try:
-            if pid_file and read_pid_file(pid_file) == (os.getpid(), start_time(os.getpid())):
+            if pid_file and read_pid_file(pid_file) == (os.getpid(), start_stamp(os.getpid())):
                 node = [sys.executable, "-m", "ottla", "server", "--config", str(self._config)]
                 node += [part for each in self._assignments for part in ("--set", each)]
                 command = [*HELPER, "start", str(restart_after_s), *node]

@@ -1,34 +1,42 @@
 """The file with the process id of a node of a local cluster. An id is verified by the start time of its process."""
 
+import sys
 from pathlib import Path
 
+import psutil
 
-def write_pid_file(path: Path, number: int) -> None:
+TICKS_PER_S = 100
+
+
+def write_pid_file(path: Path, pid: int) -> None:
     """Name a running process in the file. A reader sees the old process or the new one, never an empty file."""
     unfinished = path.with_suffix(".pid-new")
-    unfinished.write_text(f"{number} {start_time(number)}\n", encoding="ascii")
+    unfinished.write_text(f"{pid} {start_stamp(pid)}\n", encoding="ascii")
     unfinished.replace(path)
 
 
 def read_pid_file(path: Path) -> tuple[int, int] | None:
-    """Return the process id and the start time in the file, if there are any."""
+    """Return the process id and the start stamp in the file, if there are any."""
     try:
-        number, began = path.read_text(encoding="ascii").split()
-        return int(number), int(began)
+        pid, stamp = path.read_text(encoding="ascii").split()
+        return int(pid), int(stamp)
     except (FileNotFoundError, ValueError):
         return None
 
 
-def process_stat(number: int) -> list[str]:
-    """Return the fields of /proc/PID/stat after the command name; an empty list if the process does not exist."""
+def start_stamp(pid: int) -> int:
+    """Return a number that tells a process from others that had its id; -1 if there is no such process.
+
+    It stays the same when the clock is set, unlike psutil's `create_time`.
+    """
     try:
-        text = Path(f"/proc/{number}/stat").read_text(encoding="ascii", errors="replace")
-    except (FileNotFoundError, ProcessLookupError):
-        return []
-    return text.rpartition(")")[2].split()
-
-
-def start_time(number: int) -> int:
-    """Return the start time of a process in clock ticks after boot, -1 if there is none (proc(5), field 22)."""
-    fields = process_stat(number)
-    return int(fields[19]) if fields else -1
+        process = psutil.Process(pid)
+        if sys.platform == "linux":
+            # The files of earlier versions have this number, too: the clock ticks from the boot to the start.
+            stamp = round((process.create_time() - psutil.boot_time()) * TICKS_PER_S)
+        else:
+            # psutil hashes the id and the start time that the kernel has recorded.
+            stamp = hash(process)
+    except (psutil.NoSuchProcess, psutil.AccessDenied):
+        return -1
+    return stamp

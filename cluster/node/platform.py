@@ -4,6 +4,7 @@ import asyncio
 import resource
 import shlex
 import stat
+import sys
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Protocol
@@ -19,6 +20,9 @@ from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError
 
 log = get_logger("node")
+
+MACOS_OPEN_MAX = 10_240
+"""The limit of open files that every macOS grants. Its hard limit is "unlimited", which it may refuse as soft limit."""
 
 
 class MountedDisk(Disk, Protocol):
@@ -75,6 +79,14 @@ class HostMember(Protocol):
         ...
 
 
+def raise_open_files_limit() -> None:
+    """Let this process open as many files as the system allows."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = min(hard, MACOS_OPEN_MAX) if sys.platform == "darwin" else hard
+    if soft < wanted:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+
+
 class HostPlatform:
     """The host that this process runs on."""
 
@@ -86,9 +98,7 @@ class HostPlatform:
         # Imported here because not every node uses a real disk.
         from ottla.storage.real_disk import FOLDER_MODE, RealDisk
 
-        soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-        if soft != hard:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
+        raise_open_files_limit()
         root = Path(log_dir)
         try:
             root.mkdir(FOLDER_MODE, parents=True, exist_ok=True)

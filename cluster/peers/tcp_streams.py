@@ -10,6 +10,7 @@ the stream's method. The answer is empty or has the reason why the caller is ref
 import asyncio
 import socket
 import struct
+import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
 from typing import TYPE_CHECKING
@@ -217,6 +218,7 @@ def detect_unreachable_host(opened: socket.socket) -> None:
     other than Linux lack some of them.
     """
     opened.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    for name, value in (("TCP_USER_TIMEOUT", UNCONFIRMED_MS), ("TCP_KEEPIDLE", IDLE_S), ("TCP_KEEPINTVL", 1)):
+    idle = "TCP_KEEPALIVE" if sys.platform == "darwin" else "TCP_KEEPIDLE"
+    for name, value in (("TCP_USER_TIMEOUT", UNCONFIRMED_MS), (idle, IDLE_S), ("TCP_KEEPINTVL", 1)):
         if hasattr(socket, name):
             opened.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

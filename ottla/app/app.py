@@ -1,7 +1,6 @@
 """`ottla.App`, a consumer application made of handlers."""
 
 import asyncio
-import signal
 from collections.abc import Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from datetime import datetime
@@ -35,12 +34,12 @@ from ottla.payloads.encoding import Encoder
 from ottla.payloads.schemas import Schemas
 from ottla.records.record import Header
 from ottla.retries.outbox_ages import outbox_ages
+from ottla.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     # SQLAlchemy is optional.
     from ottla.database import Database
 
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
 T = TypeVar("T")
 
 
@@ -208,22 +207,19 @@ class App(Router):
         beginning = loop.create_task(self._start(OwnProcess()))
 
         def stop() -> None:
-            # The next signal ends the process, even if a handler hangs.
-            for number in SIGNALS:
-                loop.remove_signal_handler(number)
             beginning.cancel()
             stopped.set()
 
-        for number in SIGNALS:
-            loop.add_signal_handler(number, stop)
-        await asyncio.wait([beginning])
-        if beginning.cancelled():
-            return
-        serving = beginning.result()
-        try:
-            await serving.until(stopped)
-        finally:
-            await self.stop()
+        # A second signal ends the process, even if a handler hangs.
+        with on_stop_signal(stop):
+            await asyncio.wait([beginning])
+            if beginning.cancelled():
+                return
+            serving = beginning.result()
+            try:
+                await serving.until(stopped)
+            finally:
+                await self.stop()
 
     async def _start(self, process: OwnProcess | None) -> AppRunner:
         beside: list[BackgroundWork] = []

@@ -13,6 +13,7 @@ import ipaddress
 import os
 import re
 import secrets
+import sys
 from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
@@ -175,7 +176,7 @@ class CertificateFolder:
         if path.exists():
             before = path.stat()
             mode = before.st_mode & 0o777
-            if os.name == "posix" and os.geteuid() == 0:
+            if sys.platform != "win32" and os.geteuid() == 0:
                 owner = before.st_uid, before.st_gid
         replace_file(path, data, mode, owner)
         self.written.append(path)

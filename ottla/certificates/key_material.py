@@ -172,7 +172,8 @@ def _private_file(data: bytes) -> Iterator[str]:
             memory.flush()
             yield f"/proc/self/fd/{memory.fileno()}"
     else:
-        with tempfile.NamedTemporaryFile() as file:
-            file.write(data)
-            file.flush()
-            yield file.name
+        # The file is closed first, because Windows does not let OpenSSL open it twice.
+        with tempfile.TemporaryDirectory() as private_folder:
+            path = Path(private_folder, "key.pem")
+            path.write_bytes(data)
+            yield str(path)

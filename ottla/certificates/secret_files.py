@@ -1,8 +1,11 @@
 """Writes files with keys and passwords, so that nobody can read them early or see them half written."""
 
 import os
+import sys
 import tempfile
 from pathlib import Path
+
+from ottla.fsync import sync_file
 
 OWNER_ONLY, PUBLIC = 0o600, 0o644
 
@@ -14,8 +17,8 @@ def replace_file(path: Path, data: bytes, mode: int, owner: tuple[int, int] | No
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
             file.flush()
-            os.fsync(descriptor)
-        if owner is not None:
+            sync_file(descriptor)
+        if sys.platform != "win32" and owner is not None:
             os.chown(temporary, *owner)
         Path(temporary).chmod(mode)
         Path(temporary).replace(path)
@@ -24,6 +27,9 @@ def replace_file(path: Path, data: bytes, mode: int, owner: tuple[int, int] | No
 
 
 def write_private(path: Path, text: str) -> Path:
-    """Replace a file by one that only its owner can read. Returns the path. Raises OSError."""
+    """Replace a file by one that only its owner can read. Returns the path. Raises OSError.
+
+    On Windows, the file inherits the permissions of its folder.
+    """
     replace_file(path, text.encode(), OWNER_ONLY)
     return path

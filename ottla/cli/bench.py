@@ -1,5 +1,6 @@
 """`ottla bench`: measures a cluster from the client's side."""
 
+import sys
 import time
 from collections.abc import Callable, Mapping
 from enum import StrEnum
@@ -11,6 +12,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.records import Codec
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.platforms import require_node_support
 
 app = typer.Typer(
     no_args_is_help=True,
@@ -128,6 +130,7 @@ def failover(
     """Stop a partition's leader repeatedly under a steady load. Shows the gap in acknowledgements, and whether records
     were lost, duplicated or reordered. Exit code 1 if any were.
     """
+    require_node_support()
     from ottla.bench.failover import failover
     from ottla.local.cluster import LocalCluster
 
@@ -167,9 +170,12 @@ def _measure(
                 if not topic:
                     await admin.delete_topic(name)
 
-    import uvloop
+    if sys.platform == "win32":
+        facts = common.run(measure())
+    else:
+        import uvloop
 
-    facts = common.run_with(uvloop.run, measure())
+        facts = common.run_with(uvloop.run, measure())
     if json:
         common.print_json(dict(facts))
     else:

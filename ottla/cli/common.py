@@ -4,6 +4,7 @@ Exit codes: 0 success, 1 failure (the reason is on standard error), 2 wrong usag
 """
 
 import asyncio
+import errno
 import os
 import shutil
 import sys
@@ -94,7 +95,7 @@ def _end(error: BaseException) -> NoReturn:
         error = error.exceptions[0]
     if _is_interruption(error):
         raise typer.Exit(130)
-    if isinstance(error, BrokenPipeError):
+    if _is_output_closed(error):
         # The reader of the output, such as `head`, has closed the pipe. Write nothing more, not even at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         raise typer.Exit(0)
@@ -103,6 +104,16 @@ def _end(error: BaseException) -> NoReturn:
     if isinstance(error, OttlaError | OSError):
         fail(str(error) or type(error).__name__)
     raise error
+
+
+def _is_output_closed(error: BaseException) -> bool:
+    """Windows reports a closed pipe as EINVAL. That has other causes, too, so this tries to write a line feed."""
+    if sys.platform == "win32" and isinstance(error, OSError) and error.errno == errno.EINVAL:
+        try:
+            os.write(sys.stdout.fileno(), b"\n")
+        except OSError:
+            return True
+    return isinstance(error, BrokenPipeError)
 
 
 def _is_interruption(error: BaseException) -> bool:

@@ -8,6 +8,7 @@ import typer
 
 from ottla.cli import common
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
+from ottla.platforms import require_node_support
 
 
 def demo(
@@ -25,6 +26,7 @@ def demo(
 
     Exit code 0 only if every byte arrived once and in order.
     """
+    require_node_support()
     from rich.console import Console
 
     from ottla.demo.run import default_file, demo

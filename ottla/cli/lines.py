@@ -15,12 +15,12 @@ CHUNK_BYTES = 1 << 16
 
 
 async def lines(file: Path | None = None) -> AsyncIterator[bytes]:
-    """Yield each line of a file, or of standard input, without its line ending. Raises OSError."""
+    """Yield each line of a file, or of standard input, without its LF, or its CRLF on Windows. Raises OSError."""
     rest = b""
     async for chunk in _standard_input() if file is None else _chunks(file):
         *whole, rest = (rest + chunk).split(b"\n")
         for line in whole:
-            yield line
+            yield line.removesuffix(b"\r") if sys.platform == "win32" else line
     if rest:
         yield rest
 
@@ -55,6 +55,9 @@ async def _standard_input() -> AsyncIterator[bytes]:
 
 def _input() -> Callable[[], bytes]:
     """Read without Python's buffered reader, whose lock would be held at exit."""
+    if sys.platform == "win32" and sys.stdin.isatty():
+        # `os.read` would return the console's code page instead of UTF-8.
+        return partial(open(0, "rb", buffering=0, closefd=False).read, CHUNK_BYTES)
     try:
         return partial(os.read, sys.stdin.fileno(), CHUNK_BYTES)
     except io.UnsupportedOperation:

@@ -6,12 +6,14 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common
+from ottla.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.local.cluster import LocalCluster
 
 app = typer.Typer(
     no_args_is_help=True,
+    callback=require_node_support,
     help="Run a cluster of processes on this machine, for example to try failover: "
     "`ottla local up`, `ottla local kill 1`, `ottla local status`.",
 )

@@ -12,6 +12,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
+from ottla.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.kraft.recovery import Survivor
@@ -37,6 +38,7 @@ def recover(
 
     Examples: ottla quorum recover --config node1.toml; docker compose run --rm node1 quorum recover
     """
+    require_node_support()
     common.guarded(lambda: asyncio.run(_recover(config, set_ or [], look=look, yes=yes, json=json)))
 
 

@@ -148,7 +148,7 @@ class RequestedReset(NamedTuple):
             scenario,
             to_offset if to_offset is not None else shift_by or 0,
             _time_ms(to_datetime, by_duration),
-            from_file.read_text(encoding="utf-8") if from_file is not None else None,
+            from_file.read_text(encoding="utf-8-sig") if from_file is not None else None,
             asked["execute"],
         )
 

@@ -7,6 +7,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
+from ottla.platforms import require_node_support
 
 
 def server(
@@ -38,6 +39,7 @@ def server(
     With --nodes, node 2 gets the additional nodes 202, 203 and so on. Their ports rise in steps of node.port.step, and
     their data is in log.dir/nodes. Example: ottla server --config node.toml --nodes auto
     """
+    require_node_support()
     common.guarded(lambda: _run(config, set_ or [], nodes))
 
 

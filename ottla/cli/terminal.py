@@ -1,5 +1,6 @@
 """Writes the output of all commands. Clients choose names, messages and records, so none may control a terminal."""
 
+import io
 import re
 import sys
 
@@ -34,3 +35,13 @@ def for_output(data: bytes) -> bytes:
 def write_data(text: str) -> None:
     """Write text that programs read, such as CSV, to standard output. Only a terminal gets it escaped."""
     sys.stdout.write(escape_controls(text) if sys.stdout.isatty() else text)
+
+
+def use_utf8() -> None:
+    """Read and write text as UTF-8 on Windows, like records and JSON. Its pipes default to a code page such as cp1252,
+    which lacks most characters.
+    """
+    if sys.platform == "win32":
+        for stream in (sys.stdin, sys.stdout, sys.stderr):
+            if isinstance(stream, io.TextIOWrapper):
+                stream.reconfigure(encoding="utf-8", errors=stream.errors)

@@ -39,4 +39,6 @@ class _Process:
 
 
 process = _Process()
-os.register_at_fork(after_in_child=process.forked)
+# Windows cannot fork.
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=process.forked)

@@ -9,14 +9,18 @@ from types import TracebackType
 from ottla.client.security.client_config import embedded_addresses
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
-from ottla.embedded.nodes import EmbeddedNodes
-from ottla.embedded.process_nodes import ProcessNodes
 from ottla.lab.clients import Clients
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.lab.users import ClusterUsers
-from ottla.local.security_files import SecurityFiles
+from ottla.platforms import can_run_nodes, require_node_support
+
+# Test modules import this class, and must be collected on Windows, too.
+if can_run_nodes():
+    from ottla.embedded.nodes import EmbeddedNodes
+    from ottla.embedded.process_nodes import ProcessNodes
+    from ottla.local.security_files import SecurityFiles
 
 MINE = ("node.id", "controller.quorum.voters", "listeners", "log.dir")
 
@@ -108,6 +112,7 @@ class Embedded:
                 self._thread = None
 
     def _new_thread(self) -> LoopThread:
+        require_node_support()
         if self._thread is not None:
             raise EmbeddedError("this cluster is already running; create another `Embedded` for a second one")
         _check_arguments(self._count, self._settings, self._folder)
@@ -149,7 +154,7 @@ class Embedded:
             self._temporary.cleanup()
 
 
-def _addresses(nodes: EmbeddedNodes | ProcessNodes) -> list[str]:
+def _addresses(nodes: "EmbeddedNodes | ProcessNodes") -> list[str]:
     return [address for each in nodes.addresses for address in (each.grpc, each.kafka)]
 
 

@@ -9,7 +9,7 @@ from typing import TypeVar
 from ottla.cluster.clocks.cluster_clock import LocalSystemClock, SystemClock
 from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
-from ottla.cluster.node.platform import HostPlatform, MountedDisk
+from ottla.cluster.node.platform import HostPlatform, MountedDisk, raise_open_files_limit
 from ottla.cluster.peers.links import LinkedNetwork, Links
 from ottla.cluster.peers.network import PeerNetwork
 from ottla.lab.disk import SimDisk
@@ -42,6 +42,8 @@ class EmbeddedPlatform:
 
     def mount(self, log_dir: str) -> MountedDisk:
         """Return the node's disk."""
+        # Nodes in memory need it, too: macOS starts with 256 files, and each connection takes two in this process.
+        raise_open_files_limit()
         return self.disk or HostPlatform().mount(log_dir)
 
     def wired(self, network: PeerNetwork) -> PeerNetwork:

@@ -77,7 +77,7 @@ def check_ports(base_port: int, nodes: int) -> None:
             if port <= 65535 and not _is_free(port):
                 raise LocalClusterError(
                     f"port {port} of node {node} is in use: choose another --base-port than {base_port}, or stop "
-                    f"the process that uses it (ss -ltnp)"
+                    f"the process that uses it (lsof -i :{port})"
                 )
 
 

@@ -9,7 +9,9 @@ from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import partial
 
-from ottla.cluster.node.pid_file import process_stat, read_pid_file, start_time, write_pid_file
+import psutil
+
+from ottla.cluster.node.pid_file import read_pid_file, start_stamp, write_pid_file
 from ottla.local.errors import LocalClusterError
 from ottla.local.forking import can_fork, fork_node
 from ottla.local.layout import LocalNode
@@ -58,8 +60,8 @@ def pid(node: LocalNode) -> int | None:
     """Return the id of a node's running process, if any."""
     if (found := read_pid_file(node.pid_file)) is None:
         return None
-    number, began = found
-    alive = start_time(number) == began and not _has_ended(number)
+    number, stamp = found
+    alive = start_stamp(number) == stamp and not has_ended(number)
     if not alive and (ask := _children.pop(number, None)):
         ask()
     return number if alive else None
@@ -70,7 +72,7 @@ def state(node: LocalNode) -> ProcessState:
     number = pid(node)
     if number is None:
         return ProcessState.STOPPED
-    return ProcessState.PAUSED if _status(number) in ("T", "t") else ProcessState.RUNNING
+    return ProcessState.PAUSED if _is_paused(number) else ProcessState.RUNNING
 
 
 def send(node: LocalNode, what: signal.Signals) -> int:
@@ -102,14 +104,21 @@ def last_lines(node: LocalNode, count: int = 5) -> str:
         return ""
 
 
-def _status(number: int) -> str:
-    fields = process_stat(number)
-    return fields[0] if fields else ""
-
-
-def _has_ended(number: int) -> bool:
+def has_ended(number: int) -> bool:
     """Return whether a process has ended completely. While its first thread is a zombie, others may still hold its
     files and the lock of its directory.
     """
-    fields = process_stat(number)
-    return not fields or fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
+    try:
+        process = psutil.Process(number)
+        status = process.status()
+        return status == psutil.STATUS_DEAD or (status == psutil.STATUS_ZOMBIE and process.num_threads() <= 1)
+    except (psutil.NoSuchProcess, psutil.AccessDenied):
+        # macOS does not count the threads of a zombie.
+        return True
+
+
+def _is_paused(number: int) -> bool:
+    try:
+        return psutil.Process(number).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
+    except psutil.NoSuchProcess:
+        return False

@@ -2,7 +2,9 @@
 
 import asyncio
 import os
+import re
 import secrets
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
 from contextlib import suppress
@@ -11,6 +13,7 @@ from pathlib import Path
 from threading import Thread
 from typing import TypeVar
 
+from ottla.fsync import sync_file, sync_folder
 from ottla.object_store.limits import PAGE_OBJECTS, checked_key, request_timeout_s
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
@@ -29,7 +32,9 @@ class FolderStore(ObjectStore):
 
     def __init__(self, url: str) -> None:
         self.url = url
-        self._root = Path(url.removeprefix("file://"))
+        # On Windows, file:///C:/data is the folder C:/data.
+        has_drive = sys.platform == "win32" and re.match("file:///[A-Za-z]:", url)
+        self._root = Path(url.removeprefix("file:///" if has_drive else "file://"))
         self._thread_slots = asyncio.Semaphore(THREADS_MAX)
 
     async def put(self, key: str, data: bytes) -> None:
@@ -77,18 +82,14 @@ class FolderStore(ObjectStore):
             with os.fdopen(_create(temporary, _CREATE_RETRIES), "wb") as file:
                 file.write(data)
                 file.flush()
-                os.fsync(file.fileno())
+                sync_file(file.fileno())
             temporary.replace(path)
         except OSError:
             temporary.unlink(missing_ok=True)
             raise
         # Existing folders, too: another write may have created them and not synced them yet.
         for folder in [*self._folders_of(path), self._root, *above_new_folders]:
-            fd = os.open(folder, os.O_RDONLY)
-            try:
-                os.fsync(fd)
-            finally:
-                os.close(fd)
+            sync_folder(folder)
 
     def _delete(self, path: Path) -> None:
         path.unlink(missing_ok=True)

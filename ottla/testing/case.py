@@ -7,6 +7,7 @@ from typing import ClassVar
 
 from ottla.embedded.cluster import Embedded
 from ottla.lab.cluster import Cluster
+from ottla.platforms import NODES_NEED_UNIX, can_run_nodes
 
 
 class OttlaTestCase(unittest.TestCase):
@@ -31,6 +32,8 @@ class OttlaTestCase(unittest.TestCase):
 
 @cache
 def _shared(nodes: int) -> Cluster:
+    if not can_run_nodes():
+        raise unittest.SkipTest(NODES_NEED_UNIX)
     embedded = Embedded(nodes=nodes)
     cluster = embedded.start()
     atexit.register(embedded.stop)

@@ -11,10 +11,13 @@ from ottla.errors import OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.outside.cluster import ExternalCluster
+from ottla.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.testing.report import Report
 
 if TYPE_CHECKING:
     from ottla.embedded.cluster import Embedded
+
+NEEDS_BOOTSTRAP = f"{NODES_NEED_UNIX}; --ottla-bootstrap runs tests against a running cluster"
 
 
 class ClusterOptions(NamedTuple):
@@ -89,6 +92,8 @@ class Clusters:
         """Create a cluster without starting it; see `ottla.Embedded`. Raises FaultUnavailableError."""
         if self._bootstrap:
             raise self._no_own()
+        if not can_run_nodes():
+            raise FaultUnavailableError(NEEDS_BOOTSTRAP)
         # An external cluster does not need the broker's packages.
         from ottla.embedded.cluster import Embedded
 

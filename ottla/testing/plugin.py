@@ -138,6 +138,14 @@ def pytest_runtest_makereport(
     return report
 
 
+def pytest_terminal_summary(terminalreporter: "pytest.TerminalReporter") -> None:
+    """Say why tests were skipped on Windows. pytest shows reasons only on request."""
+    if clusters := sys.modules.get("ottla.testing.clusters"):
+        reasons = (str(report.longrepr) for report in terminalreporter.stats.get("skipped", ()))
+        if count := sum(clusters.NEEDS_BOOTSTRAP in reason for reason in reasons):
+            terminalreporter.write_line(f"ottla: {count} skipped, because {clusters.NEEDS_BOOTSTRAP}", yellow=True)
+
+
 def _unavailable(call: pytest.CallInfo[None]) -> str:
     """Return the unsupported fault that ended a test, if any."""
     lab = sys.modules.get("ottla.lab.nodes")

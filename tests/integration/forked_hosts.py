@@ -13,9 +13,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from ottla.cluster.node.pid_file import process_stat
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
+from ottla.local.processes import has_ended
 from tests.integration.node_logs import COMPLAINTS
 from tests.timeouts import LIMIT_S, LONG_LEASE
 
@@ -80,7 +80,7 @@ class ForkedHosts:
     def exit_code(self, host: int) -> int:
         """Wait for the end of the parent and of all nodes."""
         code, pids = self.parents[host].wait(LIMIT_S), self.pids(host).values()
-        until(lambda: all(process_stat(pid)[:1] in ([], ["Z"]) for pid in pids))
+        until(lambda: all(map(has_ended, pids)))
         return code
 
     def stop(self, host: int) -> None:

@@ -202,3 +202,13 @@ def test_a_shutdown_with_a_failed_close_is_not_clean(disk: SimDisk) -> None:
         assert not (await loaded(disk)).was_clean
 
     run(story())
+
+
+def test_topics_that_differ_in_case_never_share_a_folder(disk: SimDisk, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The file system of macOS ignores case by default."""
+    exists = disk.exists
+    monkeypatch.setattr(disk, "exists", lambda path: exists(path) or exists(path.lower()))
+    wanted = [(LogIdentity("orders", OLD, 0), CONFIG), (LogIdentity("Orders", NEW, 0), CONFIG)]
+    first, second = run(run(loaded(disk)).create_logs(wanted, now_ms=NOW_MS))
+    assert not isinstance(first, Exception)
+    assert "this file system ignores case" in str(second)

@@ -243,6 +243,7 @@ def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monke
     disk.close_disk()
 
 
+@pytest.mark.needs("linux")
 def test_write_out_reports_errors(tmp_path: Path) -> None:
     disk = RealDisk(tmp_path)
     file = disk.open("f", create=True)

@@ -49,6 +49,7 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
     disk.close_disk()
 
 
+@pytest.mark.needs("linux")
 def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
     async def run() -> None:
         disk = RealDisk(tmp_path)

@@ -6,6 +6,8 @@ anyway, so the socket needs no login.
 
 import os
 import socket
+import sys
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -50,16 +52,21 @@ class RecoveryResult(msgspec.Struct, frozen=True):
 
 @contextmanager
 def socket_address(log_dir: Path) -> Iterator[str]:
-    """Yield the address of a node's socket. A long path is shortened through /proc. Raises OSError."""
+    """Yield the address of a node's socket. A long path is shortened through /proc or a link. Raises OSError."""
     address = str(log_dir / FOLDER / SOCKET)
     if len(os.fsencode(address)) <= ADDRESS_BYTES_MAX:
         yield address
-        return
-    folder = os.open(log_dir / FOLDER, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        yield f"/proc/self/fd/{folder}/{SOCKET}"
-    finally:
-        os.close(folder)
+    elif sys.platform == "linux":
+        # A container may have no writable temporary folder.
+        folder = os.open(log_dir / FOLDER, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            yield f"/proc/self/fd/{folder}/{SOCKET}"
+        finally:
+            os.close(folder)
+    else:
+        with tempfile.TemporaryDirectory() as temporary:
+            Path(temporary, FOLDER).symlink_to(log_dir.absolute() / FOLDER)
+            yield f"{temporary}/{FOLDER}/{SOCKET}"
 
 
 def ask_node(log_dir: Path, request: RecoveryRequest) -> RecoveryResult:

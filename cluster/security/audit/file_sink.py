@@ -7,6 +7,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from ottla.concurrency import run_uncancelled
+from ottla.fsync import sync_file
 
 
 class AuditFile:
@@ -46,7 +47,7 @@ class AuditFile:
                 file.write(b"\n")
             file.write(data)
             file.flush()
-            os.fsync(file.fileno())
+            sync_file(file.fileno())
 
     def _rotate(self) -> None:
         names = [self._path, *(Path(f"{self._path}.{number + 1}") for number in range(self._kept_files))]

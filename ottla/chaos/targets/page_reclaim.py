@@ -3,6 +3,7 @@
 import ctypes
 import os
 import resource
+import sys
 from contextlib import suppress
 from pathlib import Path
 
@@ -11,6 +12,8 @@ MADV_PAGEOUT = 21
 
 def reclaim_pages() -> None:
     """Evict the page cache of all open files, and the memory that no other process maps. The heap needs swap."""
+    if sys.platform != "linux":
+        raise AssertionError("other systems do not offer this fault")
     for descriptor in Path("/proc/self/fd").iterdir():
         # Pipes have no page cache, and other threads close files.
         with suppress(OSError):

@@ -17,6 +17,7 @@ from ottla.cli import common
 from ottla.cli.terminal import echo, write_data
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 from ottla.errors import OttlaError
+from ottla.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.chaos.scenario import ChaosScenario
@@ -122,6 +123,8 @@ def run(
     By default, it starts a cluster of its own and removes it afterwards. In the container of deploy/compose/chaos.yml,
     it tests the compose cluster, unless you pass --nodes.
     """
+    with _exit_codes():
+        require_node_support()
     from ottla.chaos.errors import ChaosError
     from ottla.chaos.targets.compose import ComposeTarget
     from ottla.chaos.targets.hooks import HookTarget, local_target
@@ -174,6 +177,8 @@ def scenarios(
     json: common.Json = False,
 ) -> None:
     """List the built-in scenarios and where each can run, or print one."""
+    with _exit_codes():
+        require_node_support()
     from ottla.chaos.faults.support import target_types
     from ottla.chaos.scenario_files import BUILT_IN, load_scenario, scenario_text
 
@@ -205,6 +210,8 @@ def simulate(
     json: common.Json = False,
 ) -> None:
     """Run real brokers and clients in virtual time under faults, and judge the result. A seed replays exactly."""
+    with _exit_codes():
+        require_node_support()
     from ottla.cli.chaos.seeds import finished_seeds, report_seeds, run_seeds
 
     with _exit_codes():

@@ -1,7 +1,6 @@
 """`ottla dead-letters`: shows, edits, redrives and discards dead letters."""
 
 import asyncio
-import signal
 import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
@@ -19,6 +18,7 @@ from ottla.durations import DurationError, seconds
 from ottla.errors import OttlaError
 from ottla.retries.core.dead_letter_index import DeadLetterStatus
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict
+from ottla.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     from ottla.dead_letters.open_dead_letters import OpenDeadLetters
@@ -238,20 +238,19 @@ async def _again_and_again(group: str, bootstrap: str, wanted: Mapping[str, Any]
     """Redrive repeatedly until SIGTERM or Ctrl-C. Errors of the cluster are retried at the next interval."""
     from ottla.dead_letters.dead_letters import DeadLetters
 
-    loop, stopped = asyncio.get_running_loop(), asyncio.Event()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stopped.set)
-    async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
-        while not stopped.is_set():
-            try:
-                count = await dead_letters.redrive(await dead_letters.find(**wanted))
-            except OttlaError as error:
-                echo(f"ottla: {error}", err=True)
-            else:
-                echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
-            with suppress(TimeoutError):
-                async with asyncio.timeout(every_s):
-                    await stopped.wait()
+    stopped = asyncio.Event()
+    with on_stop_signal(stopped.set, later=stopped.set):
+        async with DeadLetters(group, bootstrap=bootstrap) as dead_letters:
+            while not stopped.is_set():
+                try:
+                    count = await dead_letters.redrive(await dead_letters.find(**wanted))
+                except OttlaError as error:
+                    echo(f"ottla: {error}", err=True)
+                else:
+                    echo(f"{datetime.now().astimezone():%Y-%m-%dT%H:%M:%S} {_count_text(count)} redriven")
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(every_s):
+                        await stopped.wait()
 
 
 def _filter_arguments(topic: str, key: str, exception: str, since: str) -> dict[str, Any]:

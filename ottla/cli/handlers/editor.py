@@ -3,6 +3,7 @@
 import os
 import shlex
 import subprocess
+import sys
 import tempfile
 from pathlib import Path
 
@@ -49,13 +50,16 @@ def _text(value: bytes) -> str:
 
 
 def _edited(text: str, ending: str) -> str:
-    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
+    is_windows = sys.platform == "win32"
+    editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or ("notepad" if is_windows else "vi")
     with tempfile.TemporaryDirectory() as folder:
         # Editors recognise the format by the file extension.
         file = Path(folder) / f"value{ending}"
         file.write_text(text, encoding="utf-8")
         try:
-            done = subprocess.run([*shlex.split(editor), str(file)], check=False)
+            # Windows takes a command line, in which a backslash is part of a path.
+            command = f'{editor} "{file}"' if is_windows else [*shlex.split(editor), str(file)]
+            done = subprocess.run(command, check=False)
         except OSError as error:
             raise EditorError(
                 f"the editor {editor!r} does not start: {error.strerror}; set EDITOR, or use --value"

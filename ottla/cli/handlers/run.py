@@ -2,13 +2,13 @@
 
 import asyncio
 import os
-import signal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from ottla.cli import common
+from ottla.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     from ottla.cli.handlers.worker import ExitCode
@@ -58,23 +58,15 @@ async def _serve_by_others(target: str, workers: int, *, reload: bool, http: str
     from ottla.cli.handlers.worker_pool import ServedApp, WorkerPool
 
     served: ServedApp = Reloader(target, workers, Path.cwd()) if reload else WorkerPool(target, workers)
-    loop = asyncio.get_running_loop()
+    with on_stop_signal(served.stop, later=served.kill):
+        if not http:
+            return await served.run()
+        # This imports parts of a node.
+        from ottla.cli.handlers.monitoring import Monitoring
 
-    def stop() -> None:
-        for number in (signal.SIGTERM, signal.SIGINT):
-            loop.add_signal_handler(number, served.kill)
-        served.stop()
-
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop)
-    if not http:
-        return await served.run()
-    # This imports parts of a node.
-    from ottla.cli.handlers.monitoring import Monitoring
-
-    monitoring = Monitoring(http, served)
-    async with asyncio.TaskGroup() as tasks:
-        pages = tasks.create_task(monitoring.run())
-        ended = await served.run()
-        pages.cancel()
-    return ended
+        monitoring = Monitoring(http, served)
+        async with asyncio.TaskGroup() as tasks:
+            pages = tasks.create_task(monitoring.run())
+            ended = await served.run()
+            pages.cancel()
+        return ended

@@ -3,7 +3,6 @@
 import logging
 import os
 import signal
-import socket
 import sys
 import threading
 from enum import IntEnum
@@ -14,6 +13,7 @@ import msgspec
 from ottla.app.app import App
 from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.user_trace import user_trace
+from ottla.child_process import parent_connection
 from ottla.cli.handlers.loading import NoAppError, load
 from ottla.cli.terminal import echo
 from ottla.errors import OttlaError
@@ -21,6 +21,8 @@ from ottla.errors import OttlaError
 log = logging.getLogger("ottla")
 
 LOADED = b"1"
+REPORT, STOP = b"?", b"!"
+"""The requests of the parent process."""
 
 
 class ExitCode(IntEnum):
@@ -34,13 +36,10 @@ class ExitCode(IntEnum):
 
 
 class ParentProcess:
-    """The parent process, at the other end of standard input."""
+    """The process of `ottla run`, which has started this one."""
 
     def __init__(self) -> None:
-        self._line = socket.socket(fileno=os.dup(0))
-        nothing = os.open(os.devnull, os.O_RDONLY)
-        os.dup2(nothing, 0)
-        os.close(nothing)
+        self._line = parent_connection()
 
     def loaded(self, app: App) -> None:
         """Report that the app is loaded, and then its state whenever the parent process asks for it. When that process
@@ -52,13 +51,16 @@ class ParentProcess:
 
     def _answer(self, app: App) -> None:
         try:
-            while self._line.recv(1):
-                self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
+            while request := self._line.recv(1):
+                if request == STOP:
+                    signal.raise_signal(signal.SIGTERM)
+                else:
+                    self._line.sendall(msgspec.json.encode(app.report()) + b"\n")
         except ConnectionError:
             log.info("the parent process has ended during a request")
         finally:
             # Without this thread, the process would not notice the end of its parent.
-            os.kill(os.getpid(), signal.SIGTERM)
+            signal.raise_signal(signal.SIGTERM)
 
 
 def serve(target: str, starter: ParentProcess | None = None) -> ExitCode:

@@ -2,6 +2,7 @@
 
 import asyncio
 import signal
+import sys
 from contextlib import suppress
 from typing import Protocol
 
@@ -11,8 +12,8 @@ from msgspec import structs
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
-from ottla.child_process import ChildProcess, RestartBackoff
-from ottla.cli.handlers.worker import ExitCode
+from ottla.child_process import KILL, ChildProcess, RestartBackoff
+from ottla.cli.handlers.worker import REPORT, STOP, ExitCode
 from ottla.cli.terminal import echo
 from ottla.concurrency import run_until_first_ends
 
@@ -48,7 +49,7 @@ class WorkerProcess:
     """A process that runs an app. It stops when this process ends."""
 
     def __init__(self, process: ChildProcess, line: asyncio.StreamReader, end: asyncio.StreamWriter) -> None:
-        """line, end: the connection to its standard input."""
+        """line, end: the connection to it."""
         self.process = process
         self._line = line
         self._end = end
@@ -66,7 +67,9 @@ class WorkerProcess:
 
     async def loaded(self) -> bool:
         """Wait until the app is loaded. Return false if the process has ended."""
-        self._has_loaded = await self._line.read(1) != b""
+        # Windows resets the connections of a process that ends.
+        with suppress(ConnectionError):
+            self._has_loaded = await self._line.read(1) != b""
         return self._has_loaded
 
     async def report(self) -> AppReport:
@@ -86,7 +89,7 @@ class WorkerProcess:
         return structs.replace(self.last, health=health)
 
     async def _ask(self) -> None:
-        self._end.write(b"?")
+        self._end.write(REPORT)
         try:
             line = await self._line.readuntil()
         except (ConnectionError, asyncio.IncompleteReadError):
@@ -110,7 +113,15 @@ class WorkerProcess:
             "holds the GIL for so long, run it in another process",
             err=True,
         )
-        self.process.send_signal(signal.SIGKILL)
+        self.process.send_signal(KILL)
+
+    def stop(self) -> None:
+        """Let the process finish its running handlers, and end."""
+        if sys.platform == "win32" and self._has_loaded:
+            # SIGTERM would end it at once.
+            self._end.write(STOP)
+        else:
+            self.process.send_signal(signal.SIGTERM)
 
     async def ended(self) -> int:
         """Wait for the exit code; a negative one is the signal that ended the process. Kills a silent process."""
@@ -163,19 +174,17 @@ class WorkerPool:
         return AppReport(health, counts, [each for report in found for each in report.lags], ages)
 
     def stop(self) -> None:
-        """Send SIGTERM to all processes."""
+        """Ask all processes to stop."""
         if not self._stopping.is_set():
             self._stopping.set()
             self._loaded.set()
-            self._send(signal.SIGTERM)
+            for worker in self._workers:
+                worker.stop()
 
     def kill(self) -> None:
-        """Send SIGKILL to all processes."""
-        self._send(signal.SIGKILL)
-
-    def _send(self, number: signal.Signals) -> None:
+        """Kill all processes."""
         for worker in self._workers:
-            worker.process.send_signal(number)
+            worker.process.send_signal(KILL)
 
     async def _keep_one(self) -> None:
         backoff = RestartBackoff(RESTART_PAUSES_S, BACKOFF_RESET_S)
@@ -198,7 +207,7 @@ class WorkerPool:
         worker = await WorkerProcess.start(self._target)
         self._workers.add(worker)
         if self._stopping.is_set():
-            worker.process.send_signal(signal.SIGTERM)
+            worker.stop()
         has_loaded = await worker.loaded()
         if has_loaded:
             self._loaded.set()

@@ -21,7 +21,7 @@ def partitions_file(path: str) -> list[dict[str, Any]]:
     ArgumentTypeError.
     """
     try:
-        found = json.loads(Path(path).read_text("utf-8"))
+        found = json.loads(Path(path).read_text("utf-8-sig"))
         entries = found["partitions"]
         for each in entries:
             each["topic"], each["partition"] = str(each["topic"]), int(each["partition"])

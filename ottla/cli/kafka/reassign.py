@@ -68,7 +68,7 @@ def _ids(text: str) -> list[int]:
 
 def _topics_file(path: str) -> list[str]:
     try:
-        return [str(each["topic"]) for each in json.loads(Path(path).read_text("utf-8"))["topics"]]
+        return [str(each["topic"]) for each in json.loads(Path(path).read_text("utf-8-sig"))["topics"]]
     except (OSError, ValueError, KeyError, TypeError) as error:
         raise argparse.ArgumentTypeError(f"{path} cannot be read: {error}") from error
 

@@ -47,7 +47,7 @@ from ottla.cli.handlers.run import run
 from ottla.cli.kafka.options import PASS_ON
 from ottla.cli.main.client_config_option import add_client_config_option
 from ottla.cli.security import acls, certs, recovery, users
-from ottla.cli.terminal import echo
+from ottla.cli.terminal import echo, use_utf8
 
 _HELP_GROUPS = {
     "Common commands": ("topics", "produce", "consume", "groups", "cluster", "top"),
@@ -159,7 +159,9 @@ app.command(epilog=chaos.EPILOG)(chaos.simulate)
 
 def main() -> None:
     """Run the program. Errors are printed as messages, not as tracebacks."""
+    use_utf8()
     try:
-        app()
+        # Otherwise typer replaces `--topic '*'` by file names on Windows.
+        app(windows_expand_args=False)
     except Exception as error:  # noqa: BLE001 - the last resort
         sys.exit(common.report_error(error))

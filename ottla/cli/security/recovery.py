@@ -7,6 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.security.users import Generate, PasswordFile, UserName, read_password
+from ottla.platforms import require_node_support
 
 DATA_DIR = Path("ottla-data")
 DataDir = Annotated[
@@ -30,6 +31,7 @@ def recover_user(
 
     Example: ottla users recover admin --generate --data-dir /var/lib/ottla
     """
+    require_node_support()
     from ottla.cluster.node.access.recovery_socket import ResetPassword, ask_node
     from ottla.cluster.security.authentication.passwords import password_changes
 
@@ -55,6 +57,7 @@ def recover_acls(
 
     Example: ottla acls recover --principal User:anna --data-dir /var/lib/ottla
     """
+    require_node_support()
     from ottla.cluster.node.access.recovery_socket import RestoreAccess, ask_node
 
     if not principal.startswith("User:") or principal in ("User:", "User:*"):

@@ -142,7 +142,7 @@ def read_password(file: Path | None, *, generate: bool) -> str:
     source = "standard input" if file is None else str(file)
     try:
         line = sys.stdin.readline() if file is None else file.read_text("utf-8").partition("\n")[0]
-        password = line.rstrip("\r\n")
+        password = line.removeprefix("\ufeff").rstrip("\r\n")
         password.encode()
     except UnicodeError:
         common.fail(f"the password in {source} is not UTF-8")

@@ -85,7 +85,7 @@ class ClientConfig:
         import tomllib
 
         try:
-            return tomllib.loads(self._file.read_text(encoding="utf-8"))
+            return tomllib.loads(self._file.read_text(encoding="utf-8-sig"))
         except OSError as error:
             raise ClientConfigError(f"the file cannot be read: {error.strerror}") from None
         except UnicodeDecodeError:

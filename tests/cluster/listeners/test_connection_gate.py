@@ -122,6 +122,7 @@ async def listening(kind: str, security: ListenerSecurity) -> AsyncIterator[tupl
 
 @LOOPS
 @pytest.mark.parametrize(("kind", "uses_tls"), [("KAFKA", False), ("KAFKA", True), ("HTTP", False)])
+@pytest.mark.needs("loopback-addresses")
 def test_a_connection_above_its_quota_waits_with_its_request_or_is_closed(
     kind: str, uses_tls: bool, loop: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -195,6 +195,7 @@ def test_many_silent_connections_do_not_block_probes(monkeypatch: pytest.MonkeyP
     asyncio.run(with_listener(use))
 
 
+@pytest.mark.needs("loopback-addresses")
 def test_the_connections_of_one_address_do_not_push_out_a_new_one_of_another(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 3)
 

@@ -119,6 +119,7 @@ def test_the_largest_batch_passes_between_nodes() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.needs("linux")
 def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> None:
     """Checks the TCP_USER_TIMEOUT of the sockets at both ends."""
 

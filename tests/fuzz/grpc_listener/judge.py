@@ -1,11 +1,11 @@
 """Checks a fuzzed node: every call ends, none causes an internal error or blocks others, memory is bounded."""
 
 import asyncio
-import resource
 import traceback
 from pathlib import Path
 
 import grpc
+import psutil
 
 from tests.fuzz.grpc_listener.callers import Caller
 from tests.fuzz.grpc_listener.calls import Call
@@ -22,7 +22,6 @@ SHOWN = 2000
 EVENT = slice(28, 75)
 # These statuses mean that the node hit an unhandled error.
 BUGS = (grpc.StatusCode.UNKNOWN, grpc.StatusCode.INTERNAL)
-PAGE_BYTES = resource.getpagesize()
 
 
 class Judge:
@@ -61,8 +60,7 @@ class Judge:
 
     def look_at_memory(self) -> int:
         """Megabytes that this process has in use."""
-        pages = int(Path("/proc/self/statm").read_text(encoding="ascii").split()[1])
-        used = pages * PAGE_BYTES >> 20
+        used = psutil.Process().memory_info().rss >> 20
         if used > MEMORY_MB:
             self.wrong("memory", f"{used} MB after {self.calls} calls")
         return used

@@ -12,10 +12,10 @@ from urllib.request import Request, urlopen
 import pytest
 from playwright.sync_api import Locator, expect
 
-from ottla.cluster.node.pid_file import process_stat
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
+from ottla.local.processes import has_ended
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
@@ -122,7 +122,7 @@ def test_without_a_majority_the_quorum_page_says_what_to_do_and_down_leaves_noth
     successor, paused = processes.pid(lab.node(2)), processes.pid(lab.node(3))
     (helper,) = Path(f"/proc/{paused}/task/{paused}/children").read_text().split()
     assert lab.down() == [1, 2, 3]
-    run_in_thread(until(lambda: all(process_stat(each)[:1] in ([], ["Z"]) for each in (int(helper), successor or 0))))
+    run_in_thread(until(lambda: all(has_ended(pid) for pid in (int(helper), successor) if pid)))
 
 
 async def until(condition: Callable[[], bool]) -> None:

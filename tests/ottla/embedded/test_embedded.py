@@ -11,6 +11,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 import ottla
@@ -56,7 +57,7 @@ def assert_no_leaks() -> None:
     """Check that embedded clusters leave no threads and file descriptors."""
 
     def left() -> tuple[set[str], int]:
-        return {each.name for each in threading.enumerate()}, len(os.listdir("/proc/self/fd"))
+        return {each.name for each in threading.enumerate()}, psutil.Process().num_fds()
 
     def is_no_more() -> bool:
         names, files = left()
@@ -170,7 +171,7 @@ def test_an_invalid_record_line_is_reported(tmp_path: Path) -> None:
 
 
 def test_a_temporary_folder_that_cannot_be_written_to_is_named() -> None:
-    program = "import tempfile, ottla; tempfile.tempdir = '/proc'; ottla.Embedded().start()"
+    program = "import tempfile, ottla; tempfile.tempdir = '/dev/null'; ottla.Embedded().start()"
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "cannot be opened" in done.stderr
     assert "TMPDIR" in done.stderr.splitlines()[-1]

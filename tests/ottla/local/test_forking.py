@@ -35,7 +35,7 @@ def title(pid: int) -> str:
 
 
 @pytest.mark.level("nightly")
-@pytest.mark.skipif(sys.platform != "linux", reason="nodes are forked on Linux only")
+@pytest.mark.needs("linux")
 def test_forked_nodes_keep_nothing_of_the_command_that_started_them(folder: Path) -> None:
     read_end, write_end = os.pipe()
     base_port = str(free_base_port(3, random.Random()))
@@ -86,7 +86,7 @@ print("with a thread", can_fork())
 """
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="nodes are forked on Linux only")
+@pytest.mark.needs("linux")
 def test_no_process_is_forked_that_has_an_event_loop_or_threads() -> None:
     """This needs a new process, because the process of the tests already has threads."""
     command = [sys.executable, "-c", ASK_CAN_FORK]

@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from ottla import fsync
 from ottla.object_store import folder, limits
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import ObjectStoreError
@@ -22,7 +23,8 @@ def test_contract(check: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
 
 def test_a_write_is_synced_and_private(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     synced: set[int] = set()
-    monkeypatch.setattr(os, "fsync", lambda fd: synced.add(os.fstat(fd).st_ino))
+    for module in (folder, fsync):
+        monkeypatch.setattr(module, "sync_file", lambda fd: synced.add(os.fstat(fd).st_ino))
     asyncio.run(open_store(f"file://{tmp_path}/new/store").put("a/b/c", b"1"))
     assert synced == {path.stat().st_ino for path in [tmp_path, *tmp_path.rglob("*")]}
     assert not any(path.stat().st_mode & 0o007 for path in tmp_path.rglob("*"))
@@ -39,7 +41,7 @@ def test_reads_and_deletions_leave_no_folders(tmp_path: Path) -> None:
 
 def test_a_hanging_mount_takes_limited_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     responds = threading.Event()
-    monkeypatch.setattr(os, "fsync", lambda _: responds.wait())
+    monkeypatch.setattr(folder, "sync_file", lambda _: responds.wait())
     monkeypatch.setattr(limits, "TIMEOUT_MIN_S", 0.01)
     store, earlier_threads = open_store(f"file://{tmp_path}"), set(threading.enumerate())
 

@@ -13,7 +13,7 @@ import os, threading, time
 import pytest
 
 def left():
-    return {each.name for each in threading.enumerate()}, len(os.listdir("/proc/self/fd"))
+    return {each.name for each in threading.enumerate()}, psutil.Process().num_fds()
 
 @pytest.fixture(scope="session", autouse=True)
 def _nothing_is_left(ottla_cluster_factory):

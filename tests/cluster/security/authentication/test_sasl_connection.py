@@ -113,6 +113,7 @@ async def sasl_lab(settings: SaslSettings = QUICK, limits: KafkaLimits | None = 
             lab.listener.close_listener()
 
 
+@pytest.mark.needs("loopback-addresses")
 def test_no_request_reaches_a_handler_before_the_login() -> None:
     async def run() -> None:
         async with sasl_lab() as lab:
@@ -224,6 +225,7 @@ def test_a_login_has_a_time_limit() -> None:
     asyncio.run(run())
 
 
+@pytest.mark.needs("loopback-addresses")
 def test_silent_connections_of_one_address_do_not_keep_others_out() -> None:
     async def run() -> None:
         async with sasl_lab(limits=KafkaLimits(max_queued_bytes=8 * QUICK.max_frame_bytes)) as lab:

@@ -129,7 +129,7 @@ async def copy_bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
     writer.close()
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has abstract sockets")
+@pytest.mark.needs("linux")
 @pytest.mark.parametrize("forgery", ["{name}\0", "{name}\0x", "{name}?", "{name}#", "%6f{rest}", "/{name}"])
 def test_a_local_process_cannot_pose_as_another_connection(certs: CertificateFolder, forgery: str) -> None:
     """Every local user can read the names of the sockets in /proc/net/unix."""

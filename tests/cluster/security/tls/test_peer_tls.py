@@ -3,7 +3,6 @@
 import asyncio
 import random
 import socket
-import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from datetime import UTC, datetime
@@ -226,7 +225,7 @@ def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) 
     asyncio.run(run())
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="only Linux has TCP_USER_TIMEOUT")
+@pytest.mark.needs("linux")
 def test_the_kernel_gives_up_connections_on_which_nothing_is_confirmed(certs: CertificateFolder) -> None:
     async def run() -> None:
         async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, port), network.open_stream(peer, "Raft"):

@@ -321,6 +321,7 @@ def test_a_kafka_connection_ends_when_its_certificate_expires(certs: Certificate
     asyncio.run(run())
 
 
+@pytest.mark.needs("loopback-addresses")
 def test_unfinished_handshakes_are_limited_in_number_and_time(
     certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:

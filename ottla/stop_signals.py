@@ -1,0 +1,44 @@
+"""Lets an event loop react to the signals that ask a program to stop, also on Windows."""
+
+import asyncio
+import signal
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+if sys.platform == "win32":
+    # Another process cannot send SIGTERM there. Service managers send Ctrl-C or Ctrl-Break.
+    STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGBREAK)
+else:
+    STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+
+
+@contextmanager
+def on_stop_signal(first: Callable[[], object], *, later: Callable[[], object] | None = None) -> Iterator[None]:
+    """Call `first` in the running event loop after SIGTERM or Ctrl-C. Use it in the main thread.
+
+    later: is called for each further signal. Without it, these have their default effect and end the program.
+    """
+
+    def handle_first() -> None:
+        _set_handler(later)
+        first()
+
+    _set_handler(handle_first)
+    try:
+        yield
+    finally:
+        _set_handler(None)
+
+
+def _set_handler(callback: Callable[[], object] | None) -> None:
+    loop = asyncio.get_running_loop()
+    for number in STOP_SIGNALS:
+        if sys.platform == "win32":
+            # Its event loops lack `add_signal_handler`.
+            default = signal.default_int_handler if number == signal.SIGINT else signal.SIG_DFL
+            signal.signal(number, default if callback is None else lambda *_: loop.call_soon_threadsafe(callback))
+        elif callback is None:
+            loop.remove_signal_handler(number)
+        else:
+            loop.add_signal_handler(number, callback)
