@@ -16,6 +16,7 @@ NIGHTLY = {
     "grpc-clients": r"compat/(messaging|proxies)/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "model": r"model/",
+    "windows": r"platforms/test_windows.py",
     "compose": r"integration/operations/",
     "hosts": r"integration/hosts/",
     "kubernetes": r"integration/kubernetes/",
