@@ -24,6 +24,9 @@ def on_stop_signal(first: Callable[[], object], *, later: Callable[[], object] |
         _set_handler(later)
         first()
 
+    if sys.platform == "win32":
+        # A signal wakes the loop through a socket. If that is busy, the loop wakes anyway: print no traceback.
+        signal.set_wakeup_fd(signal.set_wakeup_fd(-1), warn_on_full_buffer=False)
     _set_handler(handle_first)
     try:
         yield
