@@ -56,7 +56,12 @@ def test_the_data_of_a_secure_cluster_is_private_in_a_public_folder(tmp_path: Pa
 
 @pytest.mark.parametrize(
     "name",
-    ["docker-compose.yml", "deploy/compose/monitoring.yml", "ottla/cli/handlers/template/compose.yaml", "README.md"],
+    [
+        "docker-compose.yml",
+        "deploy/compose/monitoring.yml",
+        "ottla/cli/handlers/template/compose.yaml",
+        "docs/guides/compose.md",
+    ],
 )
 def test_insecure_containers_publish_their_ports_only_on_loopback(name: str) -> None:
     text = (ROOT / name).read_text(encoding="utf-8").replace("${OTTLA_HOST:-127.0.0.1}", "127.0.0.1")
