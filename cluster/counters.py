@@ -1,7 +1,7 @@
 """Counters of a node. They are plain integers: `+=` on a slot costs a tenth of a metrics library's counter."""
 
 from collections import Counter
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Container
 
 from ottla.errors import ErrorCode
 from ottla.histogram import Durations
@@ -11,7 +11,9 @@ COUNTED_ITEMS_MAX = 200
 
 
 class TopicCounters:
-    """Counts the requests for one topic on this node. Bytes are those of the compressed record batches."""
+    """Counts the requests for one topic on this node. Bytes are those of the compressed record batches; for Consume
+    and Pull, those of the uncompressed records.
+    """
 
     __slots__ = (
         "bytes_in", "bytes_out", "failed_fetches", "failed_produces",
@@ -39,7 +41,7 @@ class TrafficCounters:
         """The errors of all requests, one for each partition or other item that has failed."""
 
     def served(self, topic: str) -> TopicCounters:
-        """Return the counters of a topic that a replica on this node has just served."""
+        """Return the counters of a topic that this node has just served."""
         found = self.topics.get(topic)
         if found is None:
             found = self.topics[topic] = TopicCounters()
@@ -51,9 +53,9 @@ class TrafficCounters:
         """
         return self.topics.get(topic, self.others)
 
-    def keep(self, topics: Iterable[str]) -> None:
+    def keep(self, topics: Container[str]) -> None:
         """Drop all other topics. The dropped counts stay in the total."""
-        for topic in self.topics.keys() - set(topics):
+        for topic in [topic for topic in self.topics if topic not in topics]:
             self.others.add(self.topics.pop(topic))
 
     def total(self) -> TopicCounters:

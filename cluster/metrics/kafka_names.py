@@ -38,7 +38,7 @@ CONFLUENT = MetricSpelling("persec", MetricKind.ANY, "percent", "kafka_server_ra
 TOPIC_METERS = (
     ("messagesin", "records_in", "Records written by clients."),
     ("bytesin", "bytes_in", "Bytes of record batches written by clients."),
-    ("bytesout", "bytes_out", "Bytes of record batches read by clients."),
+    ("bytesout", "bytes_out", "Bytes of records read by clients."),
     ("totalproducerequests", "produces", "Batches that clients tried to write."),
     ("failedproducerequests", "failed_produces", "Batches that were refused."),
     ("totalfetchrequests", "fetches", "Reads of a partition."),

@@ -92,7 +92,7 @@ class HttpEndpoints:
         self._pages |= guarded_pages(pages, broker.authorizer)
         publish = GrpcPublish(broker.publish, broker.clock, self.counters.requests, broker.delays, lease=broker.lease)
         atomic = GrpcPublishAtomic(broker.atomic_publish, broker.clock, self.counters.requests)
-        pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
+        pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer, self.counters.traffic)
         calls = {
             f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
             f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.one),

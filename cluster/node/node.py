@@ -359,8 +359,14 @@ def grpc_services(
         listener,
         GrpcPublish(broker.publish, broker.clock, requests, broker.delays, memory, broker.lease),
         GrpcPublishAtomic(broker.atomic_publish, broker.clock, requests),
-        GrpcPull(broker.pulls, broker.admin, broker.authorizer),
-        GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, memory_share(broker.config)),
+        GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+        GrpcConsume(
+            broker.deliveries,
+            broker.admin,
+            broker.authorizer,
+            broker.environment.counters.traffic,
+            memory_share(broker.config),
+        ),
         broker.lease,
     )
     guards = listener, broker.authorizer, broker.quotas

@@ -4,7 +4,7 @@ import asyncio
 import time
 from collections.abc import Callable, Mapping, Sequence
 
-from ottla.cluster.counters import NodeCounters, TrafficCounters
+from ottla.cluster.counters import NodeCounters
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_counts import count_cluster
@@ -64,7 +64,7 @@ class NodeSurvey:
         """Collect the facts now."""
         broker, now_s = self._broker, asyncio.get_running_loop().time()
         partitions = list(broker.replicas.partitions.values())
-        _keep_topics(self._counters.traffic, partitions)
+        self._counters.traffic.keep(broker.image.topics_by_name)
         replicas = [_replica(each) async for each in in_slices(partitions)]
         # Copies, because a histogram that is written in several steps must be consistent.
         counted = self._counters.requests.durations
@@ -162,12 +162,6 @@ class NodeSurvey:
         (then_s, used_s), self._busy = self._busy, (time.perf_counter(), time.thread_time())
         passed_s = max(self._busy[0] - then_s, 1e-9)
         return min(max(1 - (self._busy[1] - used_s) / passed_s, 0.0), 1.0)
-
-
-def _keep_topics(traffic: TrafficCounters, partitions: Sequence[Partition]) -> None:
-    here = {each.topic for each in partitions}
-    if len(traffic.topics) > len(here) or traffic.topics.keys() - here:
-        traffic.keep(here)
 
 
 def _replica(partition: Partition) -> ReplicaFacts:

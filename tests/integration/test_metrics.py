@@ -6,11 +6,17 @@ import re
 import time
 import urllib.request
 from collections import Counter
+from typing import Any
 
+import grpc
 import pytest
 
-from ottla import Admin, Consumer, Producer
+from ottla import Admin, Consumer, Producer, sync
 from ottla.local.cluster import LocalCluster
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+from tests.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -69,3 +75,30 @@ def test_every_node_lists_all_nodes_to_prometheus(cluster: LocalCluster) -> None
             assert answer.headers["Content-Type"].startswith("application/json")
             (group,) = json.load(answer)
         assert sorted(group["targets"]) == sorted(each.http for each in cluster.nodes)
+
+
+def test_records_that_a_node_without_a_replica_delivers_are_in_the_metrics_and_the_console(
+    cluster: LocalCluster,
+) -> None:
+    with sync.Admin(cluster.bootstrap) as admin:
+        admin.create_topic("pulled", partitions=1, replication_factor=1)
+    leader = _console(cluster.nodes[0].http, "topics/pulled")["partitions"][0]["leader"]
+    node = next(node for node in cluster.nodes if node.node_id != leader)
+    series = 'kafka_server_brokertopicmetrics_bytesout_total{topic="pulled"}'
+    deadline_s = time.monotonic() + LIMIT_S
+    with grpc.insecure_channel(node.grpc) as channel:
+        client = MessagingServiceStub(channel)
+        # Rates are differences between samples, so the traffic continues until all views show it.
+        while not (
+            read(node.http, "/metrics").get(series)
+            and _console(node.http, "topics/pulled")["summary"].get("records_out_per_s")
+            and any(_console(node.http, "topics/pulled/history")["bytes_out_per_s"])
+        ):
+            assert time.monotonic() < deadline_s
+            client.Publish(pb.PublishRequest(topic="pulled", records=[Record(value=b"x")]))
+            client.Pull(pb.PullRequest(group="pulled", topics=["pulled"]))
+
+
+def _console(address: str, path: str) -> Any:
+    with urllib.request.urlopen(f"http://{address}/api/v1/{path}", timeout=LIMIT_S) as response:
+        return json.load(response)

@@ -119,6 +119,10 @@ class NodeSampler:
                 row[TOPIC_HIGH_WATERMARKS + each.identity.partition] = each.high_watermark
             if isinstance(each.role, LeaderState):
                 row[TOPIC_SIZE] += each.log.size_bytes
+        # Consume and Pull also deliver topics of which this node has no replica.
+        async for topic, counters in in_slices(list(traffic.items())):
+            if topic not in rows and (high_watermarks := self._unknown(topic)):
+                rows[topic] = [*read_traffic(counters), 0, *high_watermarks]
         async for topic, row in in_slices(rows.items()):
             self.store.add_sample(SeriesKey("topic", topic), row)
 

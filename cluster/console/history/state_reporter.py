@@ -49,7 +49,8 @@ class StateReporter:
 
     async def report_state(self, before_s: int) -> NodeState:
         """Return the state. before_s: the time that trends compare with."""
-        by_topic: dict[str, list[Partition]] = {}
+        # A topic without a replica on this node may still have traffic here, from Consume and Pull.
+        by_topic: dict[str, list[Partition]] = {topic: [] for topic in self._node.counters.traffic.topics}
         lost_logs = 0
         async for each in in_slices(list(self._node.replicas.partitions.values())):
             by_topic.setdefault(each.topic, []).append(each)

@@ -5,11 +5,12 @@ from typing import cast
 
 import grpc.aio
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.errors import abort
-from ottla.cluster.listeners.grpc.received import put
+from ottla.cluster.listeners.grpc.received import count_delivered, put
 from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions, checked_priorities
@@ -65,12 +66,18 @@ class GrpcConsume:
     """Opens a consumer for each Consume stream."""
 
     def __init__(
-        self, consumers: ConsumerRegistry, admin: AdminService, authorizer: Authorizer, memory: int | None = None
+        self,
+        consumers: ConsumerRegistry,
+        admin: AdminService,
+        authorizer: Authorizer,
+        traffic: TrafficCounters,
+        memory: int | None = None,
     ) -> None:
         """memory: bytes that the process may use, None for no limit."""
         self._consumers = consumers
         self._admin = admin
         self._authorizer = authorizer
+        self._traffic = traffic
         self._streams = StreamLimiter(memory)
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._ends = RoundLimiter()
@@ -84,7 +91,7 @@ class GrpcConsume:
                 consumer = self._consumers.open(caller, await self._options(wanted, caller))
             except OttlaError as error:
                 await abort(context, error)
-            session = _ConsumeSession(consumer, wanted, context, self._keepalive_timers, self._ends)
+            session = _ConsumeSession(consumer, wanted, context, self._keepalive_timers, self._ends, self._traffic)
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
@@ -135,6 +142,7 @@ class _ConsumeSession:
         context: Context,
         keepalive_timers: CoarseTimers,
         ends: RoundLimiter,
+        traffic: TrafficCounters,
     ) -> None:
         """ends: limits how many consumers leave at once."""
         self._consumer = consumer
@@ -146,6 +154,7 @@ class _ConsumeSession:
         self._sent_s = self._now_s()
         self._keepalive_timers = keepalive_timers
         self._ends = ends
+        self._traffic = traffic
         self._keepalive = keepalive_timers.add(self, self._sent_s, KEEPALIVE_S)
         self._keepalive_due = False
         self._sent_assignments = 0
@@ -273,6 +282,7 @@ class _ConsumeSession:
                 break
             self._nack_too_large(records[0], response.ByteSize())
             response.Clear()
+        count_delivered(response.records, self._traffic)
         if consumer.commits.have_outcomes:
             acked, lost = consumer.commits.take_outcomes()
             response.acked.extend(acked)

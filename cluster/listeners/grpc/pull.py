@@ -1,7 +1,8 @@
 """Pull and Acknowledge: unary calls for clients that do not join the group."""
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.grpc.received import put
+from ottla.cluster.listeners.grpc.received import count_delivered, put
 from ottla.cluster.listeners.grpc.subscribing import check_delay, check_group, check_topics
 from ottla.cluster.messaging.consumers.consumer_options import checked_priorities
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
@@ -29,10 +30,13 @@ OF_TIME_LEFT = 0.9
 class GrpcPull:
     """Validates the requests of clients and passes them to the service."""
 
-    def __init__(self, pulls: PullService, admin: AdminService, authorizer: Authorizer) -> None:
+    def __init__(
+        self, pulls: PullService, admin: AdminService, authorizer: Authorizer, traffic: TrafficCounters
+    ) -> None:
         self._pulls = pulls
         self._admin = admin
         self._authorizer = authorizer
+        self._traffic = traffic
         self._turns = RoundLimiter()
         self._waiting = 0
 
@@ -77,6 +81,7 @@ class GrpcPull:
         response = pb.PullResponse()
         for each in found.records:
             put(response.records.add(), each, text=request.text)
+        count_delivered(response.records, self._traffic)
         return response
 
     def undelivered(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse) -> None:

@@ -1,5 +1,8 @@
-"""Encodes records for consumers without an SDK."""
+"""Encodes and counts records for consumers without an SDK."""
 
+from collections.abc import Iterable
+
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.listeners.grpc import plain_records
 from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord
 from ottla.v1 import messaging_pb2 as pb
@@ -12,3 +15,14 @@ def put(message: pb.ReceivedRecord, delivery: DeliveredRecord, *, text: bool) ->
     message.ack_id = delivery.ack_id
     message.delivery = delivery.attempt
     plain_records.put(message.record, delivery.record, text=text)
+
+
+def count_delivered(records: Iterable[pb.ReceivedRecord], traffic: TrafficCounters) -> None:
+    """Add the records of a response to the traffic of their topics.
+
+    The reads behind them are not counted: a node reads ahead, and it may read from another node.
+    """
+    for received in records:
+        counters = traffic.served(received.topic)
+        counters.records_out += 1
+        counters.bytes_out += received.record.ByteSize()

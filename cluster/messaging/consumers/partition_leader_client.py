@@ -102,6 +102,7 @@ class PartitionLeaderClient:
             max_wait_s=asked.wait_ms / 1000,
             min_bytes=1,
             max_bytes=asked.max_bytes,
+            # The node that delivers the records counts them.
             counted=False,
         )
         _check(found.error)

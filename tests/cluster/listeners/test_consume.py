@@ -6,6 +6,7 @@ from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
+from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import A_ROUND
 from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, MAX_KEEPALIVES_PER_STEP, GrpcConsume
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
@@ -91,7 +92,7 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
     async def run() -> None:
         image = SimpleNamespace(topics_by_name={"t": None})
         node: Any = SimpleNamespace(open=open_one, image=image, look_for=look_for)
-        consume = GrpcConsume(node, node, AllowAll())
+        consume = GrpcConsume(node, node, AllowAll(), TrafficCounters())
 
         async def hold(client: Any) -> None:
             await consume.serve(ANYBODY, client)

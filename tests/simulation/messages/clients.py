@@ -162,7 +162,7 @@ async def look_on(cluster: SimCluster, journal: Journal, broker: Broker) -> list
     """Return the records that a broker sends on a half-closed stream, which cannot acknowledge, until it ends."""
     line: Any = OnlookersLine(cluster.stream("onlooker"), journal)
     line.say(subscribe(100))
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
     found = []
     async with asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(listener.serve(ANYBODY, line))
@@ -197,7 +197,7 @@ class Worker:
     async def _consume(self, broker: Broker, stop: asyncio.Event) -> None:
         self.at = broker.node_id
         line: Any = Line(self._rng, self._journal)
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
         outstanding = self._rng.choice((1, 5, 100))
         line.say(subscribe(outstanding))
         loop = asyncio.get_running_loop()

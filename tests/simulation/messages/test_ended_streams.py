@@ -51,7 +51,7 @@ def test_a_cancelled_stream_frees_its_records_without_the_garbage_collector() ->
         for key in "abc":
             await Publisher(cluster, journal, key).publish(key, 1)
         broker = cluster.brokers()[0]
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
         made, before = WeakSet[Any](), record_holders()
         for _ in range(STREAMS):
             line: Any = Line(cluster.stream("client"), journal)
@@ -79,7 +79,7 @@ def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last_respo
         for key in string.ascii_letters:
             await Publisher(cluster, journal, key).publish(key, 1)
         broker = cluster.brokers()[0]
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
         line: Any = Line(cluster.stream("client"), journal)
         request = subscribe(100)
         request.subscribe.max_response_bytes = 200

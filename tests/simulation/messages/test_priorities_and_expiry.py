@@ -37,7 +37,9 @@ def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
         line.say(request)
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(
-                GrpcConsume(broker.deliveries, broker.admin, broker.authorizer).serve(ANYBODY, line)
+                GrpcConsume(
+                    broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+                ).serve(ANYBODY, line)
             )
             while len(received) < 100:
                 for delivered in (await line.hear()).records:
@@ -62,7 +64,10 @@ def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters() -> No
         for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
             records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
             await publisher.one(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
-        pulls, received = GrpcPull(broker.pulls, broker.admin, broker.authorizer), list[str]()
+        pulls, received = (
+            GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+            list[str](),
+        )
         request = pb.PullRequest(
             group="shop", topics=[TOPIC, "urgent"], max_records=1, priorities={"urgent": 1}, dead_letter_expired=True
         )
@@ -92,7 +97,9 @@ def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
         line.say(subscribe(16))
         keys: list[str] = []
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            consume = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer)
+            consume = GrpcConsume(
+                broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
+            )
             serving = tasks.create_task(consume.serve(ANYBODY, line))
             while len(keys) < 2:
                 keys += [delivered.record.key_text for delivered in (await line.hear()).records]

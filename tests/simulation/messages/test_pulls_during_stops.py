@@ -68,7 +68,7 @@ class Script:
             await asyncio.sleep(PAUSE_S)
 
     async def _at(self, broker: Broker, work: Any) -> Any:
-        return await work(GrpcPull(broker.pulls, broker.admin, broker.authorizer))
+        return await work(GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic))
 
 
 @pytest.mark.parametrize("seed", seeds(5))
@@ -106,7 +106,11 @@ def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() -> Non
         await Publisher(cluster, Journal(), "a").publish("a", 1)
         broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
         wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
-        assert (await GrpcPull(broker.pulls, broker.admin, broker.authorizer).pull(ANYBODY, wanted, None)).records
+        assert (
+            await GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic).pull(
+                ANYBODY, wanted, None
+            )
+        ).records
         (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
         await cluster.kill(*(each for each in cluster.ids if each != host))
         began_s = loop.time()
@@ -124,7 +128,7 @@ def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
         cluster = await small_cluster(1)
         wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
         for broker in cluster.brokers():
-            listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer)
+            listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
             waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
             await asyncio.sleep(1)
             assert not waiting.done()
@@ -143,7 +147,10 @@ def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
     async def run() -> None:
         cluster = await small_cluster(1)
         await Publisher(cluster, Journal(), "a").publish("a", 1)
-        listeners = [GrpcPull(each.pulls, each.admin, each.authorizer) for each in cluster.brokers()]
+        listeners = [
+            GrpcPull(each.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
+            for each in cluster.brokers()
+        ]
         wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)
         (first,) = (await listeners[0].pull(ANYBODY, wanted, None)).records
         began_s = asyncio.get_running_loop().time()

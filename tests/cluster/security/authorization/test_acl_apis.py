@@ -1,6 +1,7 @@
 """The Kafka APIs for ACLs and SCRAM credentials, and quotas of users on the listeners."""
 
 import asyncio
+from typing import Any
 
 import grpc
 import grpc.aio
@@ -140,6 +141,29 @@ def test_byte_rates_delay_the_grpc_clients_of_their_user(way: str, user: str, se
                     while way == "consumer" and not await consumer.poll(0.1):
                         pass
                 assert seconds <= asyncio.get_running_loop().time() - began_s < seconds + 5
+
+    simulate(run())
+
+
+@pytest.mark.parametrize(("user", "seconds"), [("ANONYMOUS", 29), ("anna", 0)])
+@pytest.mark.parametrize("call", ["Consume", "Pull"])
+def test_the_consumer_byte_rate_delays_consume_and_pull(call: str, user: str, seconds: int) -> None:
+    """The same 400 KB as above, with one record in each response."""
+
+    async def run() -> None:
+        async with secured_node() as node, asyncio.timeout(100):
+            await set_quota(node, "consumer_byte_rate", 10_000, user)
+            records = [log_pb2.Record(value=bytes(10_000))] * 40
+            await node.call_grpc("Publish", messaging_pb2.PublishRequest(topic="orders", records=records))
+            began_s = asyncio.get_running_loop().time()
+            wanted: Any = {"group": "billing", "topics": ["orders"], "max_response_bytes": 11_000}
+            if call == "Consume":
+                stream = node.open_call(call, messaging_pb2.ConsumeRequest(subscribe=wanted))
+                responses = [await stream.read() for _ in records]
+            else:
+                responses = [await node.call_grpc(call, messaging_pb2.PullRequest(**wanted)) for _ in records]
+            assert [len(response.records) for response in responses] == [1] * len(records)
+            assert seconds <= asyncio.get_running_loop().time() - began_s < seconds + 5
 
     simulate(run())
 
