@@ -431,6 +431,7 @@ class Broker:
     def _make_deliveries(self) -> None:
         """Create the consumers for clients without an SDK, and the parts with which they reach other nodes."""
         leaders = PartitionLeaderClient(self.admin, self.fetch, self.offsets, self.delete_records, self.rpc)
+        self.metadata.on_change.add(leaders.end_reads_from_old_leaders)
         dependencies = ConsumerDependencies(
             self.incarnation,
             self.lease,

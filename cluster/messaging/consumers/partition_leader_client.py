@@ -1,5 +1,8 @@
 """Sends a node's requests to the leader of a partition, which may be the node itself."""
 
+import asyncio
+from contextlib import suppress
+
 import msgspec
 
 from ottla.cluster.peers.network import TrafficClass
@@ -11,6 +14,7 @@ from ottla.cluster.services.fetch import FetchPosition, FetchService, Isolation
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import MetadataImage
 
 MAX_WAIT_S = 30.0
 
@@ -76,11 +80,30 @@ class PartitionLeaderClient:
         self._offsets = offsets
         self._delete_records = delete_records
         self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(admin))
+        self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
 
     async def call(self, question: LeaderQuery) -> LeaderAnswer:
-        """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`."""
-        wait_s = question.wait_ms / 1000 if isinstance(question, ReadBatches) else 0
-        return await self._leaders.call_target(question, MAX_WAIT_S, wait_s + ATTEMPT_S)
+        """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
+
+        A read that waits for records returns none if the leader changes.
+        """
+        if not (isinstance(question, ReadBatches) and question.wait_ms):
+            return await self._leaders.call_target(question, MAX_WAIT_S)
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as wait:
+                self._waiting_reads[wait] = question
+                try:
+                    return await self._leaders.call_target(question, MAX_WAIT_S, question.wait_ms / 1000 + ATTEMPT_S)
+                finally:
+                    del self._waiting_reads[wait]
+        return LeaderAnswer(next_offset=question.offset)
+
+    def end_reads_from_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
+        """End the waiting reads whose leader has changed. One that hangs would hold them until their timeout."""
+        for wait, read in self._waiting_reads.items():
+            before, after = (image.partition(read.topic, read.partition) for image in (old, new))
+            if before and after and before.leader != after.leader and not wait.expired():
+                wait.reschedule(0)
 
     async def handle_rpc(self, question: LeaderQuery) -> LeaderAnswer:
         """Answer another node's request for a partition that this node leads. Raises the partition's error."""
