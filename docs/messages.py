@@ -12,7 +12,7 @@ HEAD = """\
 # MessagingService reference
 
 `make docs` generates this page from [`messaging.proto`](../../proto/ottla/v1/messaging.proto). Do not edit it; a test
-compares it with the file. [gRPC and HTTP API](../guides/grpc.md) explains how to use the calls, with example programs.
+compares it with the file. The [gRPC guide](../guides/grpc.md) explains how to use the calls, with example programs.
 
 """
 

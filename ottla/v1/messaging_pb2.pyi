@@ -291,6 +291,7 @@ class Subscription(_message.Message):
     SHOW_ASSIGNMENTS_FIELD_NUMBER: _builtins.int
     PRIORITIES_FIELD_NUMBER: _builtins.int
     DEAD_LETTER_EXPIRED_FIELD_NUMBER: _builtins.int
+    KEEPALIVE_MS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     topic_pattern: _builtins.str
     """An RE2 pattern that matches whole topic names. Set either this or topics."""
@@ -317,6 +318,10 @@ class Subscription(_message.Message):
     """Report the partitions of this stream in `assigned`."""
     dead_letter_expired: _builtins.bool
     """An expired record goes to GROUP.dead-letters, instead of being skipped."""
+    keepalive_ms: _builtins.int
+    """The node sends a response at least this often, if necessary an empty one. After three times as long without a
+    response, open a new stream at another node. 0: 10,000; otherwise 1,000 to 10,000.
+    """
     @_builtins.property
     def topics(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
     @_builtins.property
@@ -342,10 +347,11 @@ class Subscription(_message.Message):
         show_assignments: _builtins.bool = ...,
         priorities: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         dead_letter_expired: _builtins.bool = ...,
+        keepalive_ms: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letter_expired", b"dead_letter_expired", "group", b"group", "instance_id", b"instance_id", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_response_bytes", b"max_response_bytes", "order", b"order", "priorities", b"priorities", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["dead_letter_expired", b"dead_letter_expired", "group", b"group", "instance_id", b"instance_id", "keepalive_ms", b"keepalive_ms", "max_deliveries", b"max_deliveries", "max_outstanding_bytes", b"max_outstanding_bytes", "max_outstanding_records", b"max_outstanding_records", "max_response_bytes", b"max_response_bytes", "order", b"order", "priorities", b"priorities", "show_assignments", b"show_assignments", "start", b"start", "text", b"text", "topic_pattern", b"topic_pattern", "topics", b"topics"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -465,9 +471,7 @@ class ConsumeResponse(_message.Message):
     """The node is about to stop: drain this stream, and open a new one at another node."""
     @_builtins.property
     def records(self) -> _containers.RepeatedCompositeFieldContainer[Global___ReceivedRecord]:
-        """Empty for a keepalive, which is sent at least every 10 s. After 30 s without a message, open a new stream at
-        another node.
-        """
+        """Empty for a keepalive: see keepalive_ms in Subscription."""
 
     @_builtins.property
     def acked(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:

@@ -40,15 +40,15 @@ BYTES_IN_ONE = 512 << 10
 """Maximum size of a response: a client that does not read keeps one in the node's memory. A longer record is sent
 alone.
 """
-KEEPALIVE_S = 9.5
-"""Idle time after which a keepalive is sent. Clients expect one every ten seconds, and proxies end calls that are idle
-for a minute.
-"""
+KEEPALIVE_MS_MIN, KEEPALIVE_MS_MAX = 1000, 10_000
+"""The limits of `keepalive_ms`. The longest is the default: proxies end calls that are idle for a minute."""
+KEEPALIVE_SHARE = 0.95
+"""A keepalive is due after this part of `keepalive_ms`, because timers are a little late."""
 MAX_KEEPALIVES_PER_STEP = 16
 """Maximum number of keepalives in a tick of 10 ms. Each takes 0.3 ms, which leaves half of the time to other work."""
-READ_ONLY_IDLE_S = 1.0
-"""A client that has half-closed its stream can only read. Its call ends when no records have arrived for this time, or
-for KEEPALIVE_S if it has no partitions yet.
+READ_ONLY_IDLE_S, READ_ONLY_JOIN_S = 1.0, 9.5
+"""A client that has half-closed its stream can only read. Its call ends when no records have arrived for the first
+time, or for the second if it has no partitions yet.
 """
 REBALANCE_MS = 60_000
 
@@ -112,6 +112,10 @@ class GrpcConsume:
                 raise InvalidRequestError(f"{name} is negative: omit it for the default")
         if wanted.max_deliveries < 0:
             raise InvalidRequestError("max_deliveries is negative: omit it for no limit")
+        if wanted.keepalive_ms and not KEEPALIVE_MS_MIN <= wanted.keepalive_ms <= KEEPALIVE_MS_MAX:
+            raise InvalidRequestError(
+                f"keepalive_ms is {wanted.keepalive_ms}: use {KEEPALIVE_MS_MIN} to {KEEPALIVE_MS_MAX}, or omit it"
+            )
         if wanted.start not in pb.StartPosition.values() or wanted.order not in pb.DeliveryOrder.values():
             raise InvalidRequestError("unknown start or order: this release does not support it")
         topics = tuple(dict.fromkeys(wanted.topics))
@@ -155,7 +159,8 @@ class _ConsumeSession:
         self._keepalive_timers = keepalive_timers
         self._ends = ends
         self._traffic = traffic
-        self._keepalive = keepalive_timers.add(self, self._sent_s, KEEPALIVE_S)
+        self._keepalive_s = KEEPALIVE_SHARE * (wanted.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
+        self._keepalive = keepalive_timers.add(self, self._sent_s, self._keepalive_s)
         self._keepalive_due = False
         self._sent_assignments = 0
         self._sent_leaving = False
@@ -251,9 +256,9 @@ class _ConsumeSession:
         Only idle streams are woken, because there are thousands of streams.
         """
         now_s = self._now_s()
-        left_s = self._sent_s + KEEPALIVE_S - now_s
+        left_s = self._sent_s + self._keepalive_s - now_s
         if left_s <= 0:
-            self._keepalive_due, left_s = True, KEEPALIVE_S
+            self._keepalive_due, left_s = True, self._keepalive_s
             self._consumer.changed.set()
         self._keepalive = self._keepalive_timers.add(self, now_s, left_s)
 
@@ -263,7 +268,7 @@ class _ConsumeSession:
 
     async def _wait_for_more(self) -> bool:
         """Wait for more records for a client that can only read. Returns whether the time is up."""
-        max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.claimed else KEEPALIVE_S
+        max_wait_s = READ_ONLY_IDLE_S if self._consumer.partitions.claimed else READ_ONLY_JOIN_S
         try:
             async with asyncio.timeout(max_wait_s):
                 await self._consumer.changed.wait()

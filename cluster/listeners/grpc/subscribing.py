@@ -49,7 +49,7 @@ async def check_topics(admin: AdminService, rights: ConsumerRights, topics: Sequ
             f"this node does not know the topic {missing[0]!r}, and no controller is available: try another node"
         )
     if missing:
-        raise UnknownTopicError(f"there is no topic {missing[0]!r}: create it first")
+        raise UnknownTopicError(f"there is no topic {missing[0]!r}: `ottla topics create {missing[0]}` creates it")
 
 
 def check_delay(delay_ms: int) -> None:

@@ -211,7 +211,7 @@ class PublishService:
         if found is not None:
             return len(found.partitions)
         if certain:
-            raise UnknownTopicError(f"there is no topic {topic!r}: create it first")
+            raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
         raise NotCaughtUpError(
             f"node {self._node_id} does not know topic {topic!r} and cannot reach a controller: try another node"
         )

@@ -6,9 +6,11 @@ from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import A_ROUND
-from ottla.cluster.listeners.grpc.consume import KEEPALIVE_S, MAX_KEEPALIVES_PER_STEP, GrpcConsume
+from ottla.cluster.listeners.grpc.consume import MAX_KEEPALIVES_PER_STEP, READ_ONLY_JOIN_S, GrpcConsume
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate
@@ -17,8 +19,6 @@ from tests.callers import ANYBODY
 
 BEGIN_S = 1000.0
 """The time at which a simulation starts."""
-PROMISED_S = 10.0
-"""The longest silence that the proto file allows."""
 
 
 class Rounds:
@@ -58,16 +58,19 @@ class Idle:
 class Client:
     """The client's end of the stream. heard_s: the times at which messages arrived."""
 
-    def __init__(self, *, stays: bool = True) -> None:
+    def __init__(self, *, stays: bool = True, keepalive_ms: int = 0) -> None:
         self.heard_s: list[float] = []
         self.ended_s = 0.0
         self._stays = stays
+        self._keepalive_ms = keepalive_ms
         self._subscribes = True
 
     async def read(self) -> Any:
         if self._subscribes:
             self._subscribes = False
-            return pb.ConsumeRequest(subscribe=pb.Subscription(group="g", topics=["t"]))
+            return pb.ConsumeRequest(
+                subscribe=pb.Subscription(group="g", topics=["t"], keepalive_ms=self._keepalive_ms)
+            )
         if self._stays:
             await asyncio.Event().wait()
         return None
@@ -114,13 +117,14 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
     return opened
 
 
-def test_keepalives_arrive_within_the_promised_interval() -> None:
+@pytest.mark.parametrize(("keepalive_ms", "promised_s", "count"), [(0, 10, 3), (1000, 1, 31)])
+def test_keepalives_arrive_within_the_promised_interval(keepalive_ms: int, promised_s: int, count: int) -> None:
     """Spurious wake-ups of the consumer do not postpone the keepalives."""
-    client = Client()
+    client = Client(keepalive_ms=keepalive_ms)
     serve(client)
-    assert len(client.heard_s) == 3
+    assert len(client.heard_s) == count
     assert all(
-        KEEPALIVE_S <= later_s - sooner_s < PROMISED_S for sooner_s, later_s in pairwise([BEGIN_S, *client.heard_s])
+        0.95 <= (later_s - sooner_s) / promised_s < 1 for sooner_s, later_s in pairwise([BEGIN_S, *client.heard_s])
     )
 
 
@@ -136,7 +140,7 @@ def test_an_idle_half_closed_stream_ends_without_keepalives() -> None:
     client = Client(stays=False)
     serve(client, stirs=False)
     assert client.heard_s == []
-    assert client.ended_s == BEGIN_S + KEEPALIVE_S
+    assert client.ended_s == BEGIN_S + READ_ONLY_JOIN_S
 
 
 def test_thousands_of_simultaneous_leaves_yield_to_other_tasks() -> None:
