@@ -1,7 +1,7 @@
 # A cluster of three nodes, which needs no configuration. Bootstrap addresses:
 #                       on this machine                                   in the compose network
-#   SDK and commands    127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093   node1:9090,node2:9090,node3:9090
-#   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   node1:9092,node2:9092,node3:9092
+#   SDK and commands    127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093   ottla:9090
+#   Kafka clients       127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293   ottla:9092
 #   Web console         http://127.0.0.1:19391 (also 19392 and 19393)
 # For clients on other machines, set this machine's address in the environment or in a file .env:
 #   OTTLA_HOST=192.168.1.5 docker compose up -d
@@ -15,6 +15,9 @@ x-node: &node
   pull_policy: never
   restart: unless-stopped
   init: true
+  # One name that resolves to all running nodes.
+  networks:
+    default: {aliases: [ottla]}
   # A node waits up to safe.stop.timeout.ms, a minute, until the others can spare it.
   stop_grace_period: 90s
   # Keeps the last 50 MB of a node's log.

@@ -12,7 +12,8 @@ x-credentials: &credentials
 
 # A node starts and serves without the store, so it has no `depends_on`.
 x-backed-up-node: &backed-up-node
-  networks: [default, backups]
+  # Compose adds this to the default network of docker-compose.yml.
+  networks: {backups: {}}
   environment:
     <<: *credentials
     AWS_ENDPOINT_URL: http://seaweedfs:8333

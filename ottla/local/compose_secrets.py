@@ -30,6 +30,8 @@ FIRST_NODES = NODE_IDS[:3]
 GRPC_PORTS, KAFKA_PORTS, HTTP_PORTS = 19090, 19290, 19390
 """The host reaches a node at these ports plus its id."""
 INSIDE = ",".join(f"node{each}:9090" for each in FIRST_NODES)
+ALIAS = "ottla"
+"""The name of all nodes in the compose network."""
 PROMETHEUS = "prometheus"
 NOBODY = (65534, 65534)
 """The user and group of Prometheus' image."""
@@ -48,7 +50,7 @@ class ComposeSecrets:
 
     def distribute_secrets(self, host: str, clients_on_host: Path, *, renew: bool = False) -> None:
         """Create what is missing. host: the address of the published ports. renew: replace all certificates."""
-        self._files.create_secrets(NODE_IDS, ["node{node}", host])
+        self._files.create_secrets(NODE_IDS, ["node{node}", ALIAS, host])
         if renew:
             self._certs.renew_all()
         if not self._prometheus_password.exists():

@@ -29,7 +29,7 @@ PROJECT = "ottla-test"
 LARGE = 55 << 20
 KAFKA_HOST = "127.0.0.1:19291,127.0.0.1:19292,127.0.0.1:19293"
 HOST = "127.0.0.1:19091,127.0.0.1:19092,127.0.0.1:19093"
-INSIDE = "node1:9090,node2:9090,node3:9090"
+INSIDE = "ottla:9090"
 
 
 @pytest.fixture(scope="module")
@@ -91,6 +91,13 @@ def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
             await full_isr(admin, "c")
 
     asyncio.run(run())
+
+
+def test_one_name_resolves_to_all_nodes(compose: Compose) -> None:
+    asyncio.run(compose.until("healthy", (1, 2, 3)))
+    lines = compose("exec", "-T", "node1", "getent", "ahostsv4", "ottla").decode().splitlines()
+    template = "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}"
+    assert {line.split()[0] for line in lines} == {compose.inspect(node, template) for node in (1, 2, 3)}
 
 
 def test_the_console_names_addresses_that_a_browser_reaches(compose: Compose) -> None:

@@ -124,7 +124,7 @@ def _clients_on_both_sides(compose: Compose, clients: Path) -> None:
     producer = confluent_kafka.Producer(settings)
     producer.produce("orders", b"apple")
     assert producer.flush(LIMIT_S) == 0
-    assert "apple" in compose.ottla(1, "consume orders --from-beginning --max-messages 1")
+    assert "apple" in compose.ottla(1, "consume orders --from-beginning --max-messages 1 --bootstrap ottla:9090")
 
 
 async def _until_changed(certificate: str) -> None:
