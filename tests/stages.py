@@ -12,7 +12,7 @@ NIGHTLY = {
     "old-clients": r"compat/clients/test_old_clients.py",
     "exactly-once": r"compat/clients/test_exactly_once.py",
     "kafka-clients": r"compat/clients/",
-    "grpc-languages": r"compat/messaging/test_grpc_page.py",
+    "grpc-languages": r"compat/messaging/test_examples.py",
     "grpc-clients": r"compat/(messaging|proxies)/",
     "kafka-tools": r"compat/|ottla/testing/test_outside.py",
     "model": r"model/",

@@ -1,187 +1,122 @@
-"""Builds the programs of docs/guides/grpc.md verbatim, as documented."""
+"""Builds and runs the programs of examples/grpc with the commands of their README files."""
 
 import os
 import re
-import shutil
+import shlex
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.compat.clients.programs import BUILD_S, ROOT, fetch, go, node, tool
+from tests.compat.clients.programs import BUILD_S, fetch
+from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT, tracked
 
-HERE = Path(__file__).parent
-PROXIES = ROOT / "tests" / "compat" / "proxies"
-PAGE = ROOT / "docs/guides/grpc.md"
-PROTO = ROOT / "proto"
+EXAMPLES = ROOT / "examples/grpc"
+GUIDE, REFERENCE = ROOT / "docs/guides/grpc.md", ROOT / "docs/reference/grpc.md"
+GROUP = "billing"
+DOWNLOAD = re.compile(r"pip install|mod download|npm ci|dependency:|cargo fetch")
+RUN = re.compile(r'echo "apple hello" \| (.+) (127\S+) orders\n(.+) \2 orders\n')
 
 
 class Programs(NamedTuple):
-    """Commands, to be run in the folder with an address and a topic.
-
-    source: the publisher's file. rebuild: the commands that compile it after a change.
-    """
+    """Commands, to be run in the folder with addresses and a topic. listener: the one whose addresses they take."""
 
     folder: Path
     publish: Sequence[str]
     consume: Sequence[str]
-    source: str
-    rebuild: Sequence[Sequence[str | Path]] = ()
+    listener: str
 
 
-def blocks(language: str) -> list[str]:
-    """All code of a language, in the order of the page."""
-    found = re.findall(rf"^```{language}\n(.*?)^```", PAGE.read_text("utf-8"), re.DOTALL | re.MULTILINE)
-    assert found, language
-    return found
+def blocks(page: Path, language: str) -> list[str]:
+    """Return all code of a language, in the order of the page."""
+    code = re.findall(rf"^```{language}\n(.*?)^```", page.read_text("utf-8"), re.DOTALL | re.MULTILINE)
+    assert code, language
+    return code
 
 
-def _write(folder: Path, language: str, *names: str) -> None:
-    # Later code blocks of the page may be fragments rather than whole programs.
-    for name, code in zip(names, blocks(language)[: len(names)], strict=True):
-        target = folder / name
-        target.parent.mkdir(parents=True, exist_ok=True)
-        target.write_text(code, "utf-8")
+def build(language: str, root: Path) -> Programs:
+    """Build an example in a copy of its part of the repository. Skips if a download fails."""
+    for path in tracked():
+        if path.is_relative_to(EXAMPLES / language) or path.is_relative_to(ROOT / "proto"):
+            copy = root / path.relative_to(ROOT)
+            copy.parent.mkdir(parents=True, exist_ok=True)
+            copy.write_bytes(path.read_bytes())
+    folder = root / EXAMPLES.relative_to(ROOT) / language
+    if language == "python":
+        # The programs must work without Ottla's package.
+        subprocess.run([sys.executable, "-m", "venv", root / "venv"], check=True, timeout=BUILD_S)
+    # The tests' own environment has buf. With PYTHONUNBUFFERED, the lines of two Python workers would mix.
+    search_path = f"{root / 'venv/bin'}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    env = ["env", f"PATH={search_path}", "PYTHONUNBUFFERED="]
+    *build_blocks, run_block = blocks(folder / "README.md", "sh")
+    for line in "".join(build_blocks).splitlines():
+        if DOWNLOAD.search(line):
+            fetch([*env, *shlex.split(line)], folder)
+        else:
+            subprocess.run([*env, *shlex.split(line)], cwd=folder, check=True, timeout=BUILD_S)
+    run = RUN.fullmatch(run_block)
+    assert run, run_block
+    listener = {"127.0.0.1:19091": "GRPC", "127.0.0.1:19391": "HTTP"}[run[2].partition(",")[0]]
+    return Programs(folder, [*env, *shlex.split(run[1])], [*env, *shlex.split(run[3])], listener)
 
 
-def _run(command: Sequence[str | Path], folder: Path, **environment: str) -> None:
-    variables = os.environ | environment
-    subprocess.run(command, cwd=folder, env=variables, check=True, timeout=BUILD_S)
+class Worker:
+    """A process of the consumer. All workers append to one file, which shows the order of deliveries."""
+
+    def __init__(self, programs: Programs, arguments: Sequence[str], output: Path) -> None:
+        with output.open("ab") as lines, output.with_suffix(".errors").open("ab") as errors:
+            command = [*programs.consume, *arguments]
+            self.process = subprocess.Popen(command, cwd=programs.folder, stdout=lines, stderr=errors)
+
+    def kill(self) -> None:
+        """Kill the process, whatever it is doing."""
+        self.process.kill()
+        self.process.wait()
 
 
-def in_python(folder: Path) -> Programs:
-    """Build the Python programs. They use only the code that the page's command generates, not Ottla's package."""
-    shutil.copytree(PROTO, folder / "proto")
-    protos = [str(each.relative_to(ROOT)) for each in PROTO.glob("ottla/v1/*.proto")]
-    made = ["-Iproto", "--python_out=.", "--grpc_python_out=."]
-    _run([sys.executable, "-m", "grpc_tools.protoc", *made, *protos], folder)
-    _write(folder, "python", "publish.py", "consume.py")
-    return Programs(folder, [sys.executable, "publish.py"], [sys.executable, "consume.py"], "publish.py")
+@contextmanager
+def working(programs: Programs, arguments: Sequence[str], output: Path, count: int = 2) -> Iterator[list[Worker]]:
+    """Run workers for the duration of the block."""
+    workers = [Worker(programs, arguments, output) for _ in range(count)]
+    try:
+        yield workers
+    finally:
+        for worker in workers:
+            worker.kill()
 
 
-def in_node(folder: Path) -> Programs:
-    """Set up the JavaScript programs, which load the .proto files at run time."""
-    command = node(PROXIES / "node", folder)
-    shutil.copytree(PROTO, folder / "proto")
-    _write(folder, "javascript", "publish.mjs", "consume.mjs")
-    return Programs(folder, [*command, "publish.mjs"], [*command, "consume.mjs"], "publish.mjs")
+def input_lines(numbers: range) -> str:
+    """Return input for the publisher: one record for each number, with ten keys in all."""
+    return "".join(f"customer-{number % 10} {number}\n" for number in numbers)
 
 
-def in_typescript(folder: Path) -> Programs:
-    """Build the Connect-ES programs. tsc checks the types and emits JavaScript that runs on any Node version."""
-    command = node(HERE / "connect", folder)
-    shutil.copytree(PROTO, folder / "proto")
-    _write(folder, "typescript", "publish.ts", "consume.ts")
-    binaries = folder / "node_modules" / ".bin"
-    plugin = '{"version":"v2","plugins":[{"local":"protoc-gen-es","out":".","opt":"import_extension=js"}]}'
-    assert plugin in PAGE.read_text("utf-8")
-    buf = Path(sys.executable).with_name("buf")
-    path = f"{binaries}:{os.environ['PATH']}"
-    _run([buf, "generate", "proto", "--template", plugin], folder, PATH=path)
-    tsc = [str(binaries / "tsc"), "--strict", "--module", "nodenext", "--target", "es2023", "--skipLibCheck"]
-    _run([*tsc, "publish.ts", "consume.ts"], folder)
-    return Programs(folder, [*command, "publish.js"], [*command, "consume.js"], "publish.ts", [[*tsc, "publish.ts"]])
+@contextmanager
+def publishing(programs: Programs, arguments: Sequence[str]) -> Iterator[None]:
+    """Publish the numbers 0 to 99. The end of the block waits for the publisher to succeed."""
+    command, pipe = [*programs.publish, *arguments], subprocess.PIPE
+    with subprocess.Popen(command, cwd=programs.folder, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as process:
+        try:
+            assert process.stdin is not None
+            process.stdin.write(input_lines(range(100)))
+            process.stdin.flush()
+            yield
+            _, errors = process.communicate(timeout=LIMIT_S)
+        finally:
+            process.kill()
+    assert process.returncode == 0, errors
 
 
-def in_go(folder: Path) -> Programs:
-    """Build the Go programs, with code that buf generates."""
-    shutil.copytree(PROXIES / "go", folder, dirs_exist_ok=True)
-    shutil.copytree(PROTO, folder / "proto")
-    for package in ("protobuf/cmd/protoc-gen-go", "grpc/cmd/protoc-gen-go-grpc"):
-        go(folder, f"google.golang.org/{package}", folder / Path(package).name)
-    _write(folder, "yaml", "buf.gen.yaml")
-    _write(folder, "go", "publish.go", "consume.go")
-    buf = Path(sys.executable).with_name("buf")
-    _run([buf, "generate", "proto"], folder, PATH=f"{folder}:{os.environ['PATH']}")
-    publish, consume = (go(folder, f"{name}.go", folder / name) for name in ("publish", "consume"))
-    return Programs(folder, publish, consume, "publish.go", [["go", "build", "publish.go"]])
+def received(output: Path) -> list[tuple[str, ...]]:
+    """Return partition, offset, key and number of each complete line of a program's output."""
+    return [tuple(line.split()) for line in output.read_text("utf-8").split("\n")[:-1]]
 
 
-def in_java(folder: Path) -> Programs:
-    """Build the Java programs with Maven's protobuf plugin."""
-    shutil.copytree(HERE / "java", folder, dirs_exist_ok=True)
-    shutil.copytree(PROTO, folder / "proto")
-    jars = "-DoutputDirectory=jars"
-    fetch(["mvn", "-q", "-B", "generate-sources", "dependency:copy-dependencies", jars], folder)
-    sources = "src/main/java"
-    _write(folder, "java", f"{sources}/Publish.java", f"{sources}/Consume.java")
-    made = [*folder.glob("target/generated-sources/**/*.java"), *folder.glob(f"{sources}/*.java")]
-    _run([tool("javac"), "-nowarn", "-d", "classes", "-cp", "jars/*", *made], folder)
-    command = [tool("java"), "-Xmx256m", "-cp", "classes:jars/*"]
-    source = f"{sources}/Publish.java"
-    rebuild = [tool("javac"), "-d", "classes", "-cp", "classes:jars/*", source]
-    return Programs(folder, [*command, "Publish"], [*command, "Consume"], source, [rebuild])
-
-
-def in_rust(folder: Path) -> Programs:
-    """Build the Rust programs with tonic, using the protoc of grpcio-tools."""
-    shutil.copytree(HERE / "rust", folder, dirs_exist_ok=True)
-    shutil.copytree(PROTO, folder / "proto")
-    _write(folder, "rust", "build.rs", "src/bin/publish.rs", "src/bin/consume.rs")
-    fetch(["cargo", "fetch", "--quiet"], folder)
-    protoc = folder / "protoc"
-    protoc.write_text(f'#!/bin/sh\nexec {sys.executable} -m grpc_tools.protoc "$@"\n', "utf-8")
-    protoc.chmod(0o755)
-    variables = [f"PROTOC={protoc}", "CARGO_PROFILE_DEV_DEBUG=false", "CARGO_INCREMENTAL=0"]
-    build = ["env", *variables, "cargo", "build", "--quiet", "--target-dir", "target"]
-    _run(build, folder)
-    rebuild = [*build, "--features", "tonic/tls-ring", "--bin", "publish"]
-    return Programs(folder, ["target/debug/publish"], ["target/debug/consume"], "src/bin/publish.rs", [rebuild])
-
-
-def in_cpp(folder: Path) -> Programs:
-    """Build the C++ programs with Debian's gRPC. Skips if it is not installed."""
-    protoc, plugin, compiler = tool("protoc"), tool("grpc_cpp_plugin"), tool("g++")
-    shutil.copytree(PROTO, folder / "proto")
-    _write(folder, "cpp", "publish.cc", "consume.cc")
-    protos = [f"proto/ottla/v1/{each}.proto" for each in ("common", "log", "messaging")]
-    made = ["-Iproto", "--cpp_out=.", "--grpc_out=.", f"--plugin=protoc-gen-grpc={plugin}"]
-    _run([protoc, *made, *protos], folder)
-    # Both programs need the generated code: it is compiled once.
-    sources = [each.relative_to(folder) for each in folder.glob("ottla/v1/*.cc")]
-    _run([compiler, "-std=c++17", "-I.", "-c", *sources], folder)
-    objects = [each.relative_to(folder) for each in folder.glob("*.o")]
-    libraries = subprocess.check_output(
-        [tool("pkg-config"), "--cflags", "--libs", "grpc++", "protobuf"], text=True
-    ).split()
-    builds: list[list[str | Path]] = [
-        [compiler, "-std=c++17", "-I.", f"{name}.cc", *objects, *libraries, "-o", name]
-        for name in ("publish", "consume")
-    ]
-    for build in builds:
-        _run(build, folder)
-    return Programs(folder, ["./publish"], ["./consume"], "publish.cc", builds[:1])
-
-
-def in_ruby(folder: Path) -> Programs:
-    """Set up the Ruby programs. Skips without the gems grpc and grpc-tools, or Debian's packages of them."""
-    ruby, protoc = tool("ruby"), tool("grpc_tools_ruby_protoc")
-    shutil.copytree(PROTO, folder / "proto")
-    _write(folder, "ruby", "publish.rb", "consume.rb")
-    protos = [each.relative_to(folder) for each in folder.glob("proto/ottla/v1/*.proto")]
-    _run([protoc, "-Iproto", "--ruby_out=.", "--grpc_out=.", *protos], folder)
-    return Programs(folder, [ruby, "-I.", "publish.rb"], [ruby, "-I.", "consume.rb"], "publish.rb")
-
-
-def in_php(folder: Path) -> Programs:
-    """Set up the PHP programs, which use HTTP."""
-    php = tool("php")
-    folder.mkdir()
-    _write(folder, "php", "publish.php", "consume.php")
-    return Programs(folder, [php, "publish.php"], [php, "consume.php"], "publish.php")
-
-
-def in_csharp(folder: Path) -> Programs:
-    """Build the C# programs, which need no packages."""
-    folder.mkdir()
-    _write(folder, "csharp", "publish.cs", "consume.cs")
-    dotnet = tool("dotnet")
-    # Disable the compiler's build servers, which would outlive the test.
-    alone = ["env", "MSBUILDDISABLENODEREUSE=1", "UseSharedCompilation=false", f"HOME={folder}"]
-    names = ("publish", "consume")
-    builds = [[*alone, dotnet, "build", "-nologo", "-v", "q", f"{name}.cs", "-o", f"made/{name}"] for name in names]
-    for build in builds:
-        _run(build, folder)
-    publish, consume = ([dotnet, f"made/{name}/{name}.dll"] for name in names)
-    return Programs(folder, publish, consume, "publish.cs", builds[:1])
+def numbers_by_key(lines: Sequence[tuple[str, ...]]) -> dict[str, list[int]]:
+    """Return the numbers of each key, in the order of their first deliveries."""
+    numbers: dict[str, list[int]] = {}
+    for _, _, key, number in dict.fromkeys(lines):
+        numbers.setdefault(key, []).append(int(number))
+    return numbers

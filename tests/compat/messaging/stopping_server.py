@@ -1,7 +1,7 @@
 """A gRPC server that ends a call in the same way as a node that shuts down."""
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from typing import Any
@@ -10,8 +10,9 @@ import grpc
 
 
 @contextmanager
-def stopping_server() -> Iterator[str]:
-    """Yield the address of a server that stops during its first Publish call, without a response.
+def stopping_server() -> Iterator[tuple[str, Callable[[], bool]]]:
+    """Yield the address of a server that stops during its first Publish call, without a response, and a function
+    that tells whether this has happened.
 
     A stopping node does the same to calls that gRPC has received and not yet passed to a handler.
     """
@@ -34,7 +35,6 @@ def stopping_server() -> Iterator[str]:
         server.start()
         threads.submit(stop_when_called)
         try:
-            yield f"127.0.0.1:{port}"
-            assert called.is_set(), "the client never called this server"
+            yield f"127.0.0.1:{port}", called.is_set
         finally:
             called.set()

@@ -1,4 +1,4 @@
-"""The programs of docs/guides/grpc.md behind nginx and haproxy, configured as documented."""
+"""The Python example behind nginx and haproxy, configured as in docs/reference/grpc.md."""
 
 import random
 import re
@@ -6,42 +6,35 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+import grpc
 import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.messaging.programs import blocks, in_python
-from tests.compat.messaging.test_grpc_page import publishing, received, working
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+from tests.compat.messaging.programs import REFERENCE, blocks, build, publishing, working
+from tests.compat.messaging.test_examples import until
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import SILENCE_S, running
-from tests.timeouts import LIMIT_S
+from tests.integration.messaging.grpc_consumer import Stream
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy")]
 
 
 def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
     """Return the page's configuration with this test's ports."""
-    (text,) = blocks(proxy)
+    (text,) = blocks(REFERENCE, proxy)
     for number, each in enumerate(cluster.nodes, start=1):
         text = text.replace(f"127.0.0.1:1909{number}", each.grpc)
         text = text.replace(f"port 1939{number}", f"port {each.http.rpartition(':')[2]}")
     return re.sub(r":?\b9091\b", f"127.0.0.1:{port}", text)
 
 
-def until(output: Path, count: int) -> None:
-    """Wait until the workers have received `count` distinct records."""
-    ends_s = time.monotonic() + LIMIT_S
-    while len(set(received(output))) < count:
-        errors = output.with_suffix(".errors").read_text("utf-8")[-2000:]
-        assert time.monotonic() < ends_s, f"{len(set(received(output)))} of {count}: {errors}"
-        time.sleep(0.05)
-
-
 @pytest.mark.parametrize(("proxy", "fault"), [("nginx", LocalCluster.kill), ("haproxy", LocalCluster.pause)])
 def test_programs_go_on_behind_a_load_balancer(
     proxy: str, fault: Callable[[LocalCluster, int], int], tmp_path: Path
 ) -> None:
-    programs, output = in_python(tmp_path / "programs"), tmp_path / "lines"
+    programs, output = build("python", tmp_path / "programs"), tmp_path / "lines"
     port = free_base_port(1, random.Random()) + 1
     folder = tmp_path / "proxy"
     folder.mkdir()
@@ -53,9 +46,12 @@ def test_programs_go_on_behind_a_load_balancer(
             with publishing(programs, arguments):
                 until(output, 1)
             until(output, 100)
-            # Stay idle for longer than the proxy's timeout. Heartbeats must keep the streams open.
-            time.sleep(2 * SILENCE_S)
-            assert not output.with_suffix(".errors").read_text("utf-8")
+            with grpc.insecure_channel(arguments[0]) as channel:
+                # The default keepalives must hold an idle stream open for longer than the proxy's timeout.
+                idle = Stream(MessagingServiceStub(channel), "idle", ["orders"], start="START_POSITION_LATEST")
+                time.sleep(2 * SILENCE_S)
+                assert not idle.has_ended, idle.ended
+                idle.cancel()
             with publishing(programs, arguments):
                 until(output, 101)
                 fault(cluster, 1)

@@ -1,13 +1,12 @@
 """An order service in Go, Node and Java behind nginx and haproxy, while nodes and workers die one after the other.
 
-Its programs are those of docs/guides/grpc.md. `OTTLA_TEST_SCALE=10` brings a hundred faults.
+Its programs are those of examples/grpc. `OTTLA_TEST_SCALE=10` brings a hundred faults.
 """
 
 import asyncio
 import random
 import threading
 import time
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import cycle
@@ -20,8 +19,7 @@ import pytest
 from ottla import Admin
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.messaging.programs import Programs, in_go, in_java, in_node
-from tests.compat.messaging.test_grpc_page import GROUP, Worker, publishing, received
+from tests.compat.messaging.programs import GROUP, Programs, Worker, build, numbers_by_key, publishing, received
 from tests.compat.messaging.test_load_balancers import shown
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import running
@@ -191,7 +189,7 @@ USUAL = (kill_node, pause_node, stop_node, kill_worker, pause_worker)
 @contextmanager
 def serving(folder: Path) -> Iterator[Service]:
     """Run three nodes, two proxies, and a worker in each language behind each proxy."""
-    programs = [built(folder / built.__name__) for built in (in_go, in_node, in_java)]
+    programs = [build(language, folder / language) for language in ("go", "node", "java")]
     output = folder / "lines"
     with ExitStack() as ending:
         cluster = ending.enter_context(three_nodes(folder / "cluster"))
@@ -236,7 +234,4 @@ def test_orders_are_neither_lost_nor_doubled(tmp_path: Path) -> None:
         with service.publishers.resting():
             settled = service.settle()
     runs = service.publishers.runs
-    by_key = defaultdict(list)
-    for _, _, key, value in dict.fromkeys(settled):
-        by_key[key].append(int(value))
-    assert by_key == {f"customer-{key}": [*range(key, 100, 10)] * runs for key in range(10)}
+    assert numbers_by_key(settled) == {f"customer-{key}": [*range(key, 100, 10)] * runs for key in range(10)}

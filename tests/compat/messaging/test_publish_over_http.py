@@ -1,4 +1,4 @@
-"""Publishing over HTTP with the commands of docs/guides/grpc.md and with Connect's client."""
+"""Publishing over HTTP with the commands of docs/reference/grpc.md and with Connect's client."""
 
 import asyncio
 import json
@@ -17,7 +17,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import node
-from tests.compat.messaging.programs import blocks
+from tests.compat.messaging.programs import REFERENCE, blocks
 from tests.integration.node_logs import assert_quiet
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
@@ -25,7 +25,7 @@ from tests.tracked import ROOT
 pytestmark = pytest.mark.level("nightly")
 
 CONNECT = Path(__file__).parent / "connect"
-PUBLISHES, PULLS = blocks("sh")
+PUBLISHES, PULLS = blocks(REFERENCE, "sh")
 PUBLISH = "/ottla.v1.MessagingService/Publish"
 
 

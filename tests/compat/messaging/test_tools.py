@@ -1,16 +1,25 @@
-"""The third-party examples in docs/guides/grpc.md: grpcurl commands and Envoy's file."""
+"""The commands of the gRPC guide, and the files for third-party programs: gRPC's service config and Envoy's."""
 
+import json
 import re
+import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
+import grpc
 import pytest
 
+from ottla import Embedded
 from ottla.lab.cluster import Cluster
+from ottla.local.cluster import LocalCluster
+from ottla.v1 import messaging_pb2 as pb
+from ottla.v1.log_pb2 import Record
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.compat.clients.programs import go
-from tests.compat.messaging.programs import PAGE
-from tests.compat.messaging.secure_publishers import publish_securely
+from tests.compat.messaging.programs import EXAMPLES, GUIDE, REFERENCE, blocks
+from tests.compat.messaging.stopping_server import stopping_server
+from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.timeouts import LIMIT_S
 from tests.tracked import ROOT
 
@@ -21,29 +30,64 @@ GRPCURL = "github.com/fullstorydev/grpcurl/cmd/grpcurl"
 ENVOY = (ROOT / "deploy/envoy/envoy.yaml").read_text("utf-8")
 
 
-def test_grpcurl_publishes_and_reads_as_the_page_says(ottla_cluster: Cluster, tmp_path: Path) -> None:
+def test_the_commands_of_the_guide_work_on_a_new_cluster(tmp_path: Path) -> None:
+    """Local nodes take the place of the containers."""
     (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
-    topic = ottla_cluster.topic()
-    found = re.search(r"^```\n(grpcurl .*?)^(grpcurl .*?)^```", PAGE.read_text("utf-8"), re.MULTILINE | re.DOTALL)
-    assert found
-    publishes, consumes = (
-        each.replace("grpcurl", grpcurl, 1)
-        .replace("127.0.0.1:19091", ottla_cluster.grpc.partition(",")[0])
-        .replace('"orders"', f'"{topic}"')
-        for each in found.groups()
-    )
-    said = subprocess.run(publishes, shell=True, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
-    assert '"records": [' in said
-    with subprocess.Popen(f"exec {consumes}", shell=True, stdout=subprocess.PIPE, text=True) as reader:
-        assert reader.stdout is not None
-        try:
-            assert any('"hello"' in line for line in reader.stdout)
-        finally:
-            reader.kill()
-    options = re.search(r"^\*\*grpcurl\*\* takes `(.*?)`", PAGE.read_text("utf-8"), re.MULTILINE)
+    start, publish, consume = blocks(GUIDE, "sh")
+    _, create = start.splitlines()
+    with three_nodes(tmp_path / "cluster") as cluster:
+        ottla(cluster, *create.removeprefix("docker compose exec node1 ottla ").split())
+        responses = [
+            subprocess.run(
+                command.replace("grpcurl", grpcurl, 1).replace("127.0.0.1:19091", cluster.node(1).grpc),
+                shell=True,
+                check=True,
+                capture_output=True,
+                timeout=LIMIT_S,
+            ).stdout
+            for command in (publish, consume)
+        ]
+    published, consumed = map(json.loads, responses)
+    assert published == json.loads(blocks(GUIDE, "json")[0])
+    assert [received["record"]["value_text"] for received in consumed["records"]] == ["hello"]
+
+
+def test_grpcurl_logs_in_as_the_reference_says(tmp_path: Path) -> None:
+    (grpcurl,) = go(MODULE, GRPCURL, tmp_path / "grpcurl")
+    variables = "".join(re.findall(r"^export .*\n", blocks(REFERENCE, "bash")[0], re.MULTILINE))
+    options = re.search(r"grpcurl takes `(.*?)`", REFERENCE.read_text("utf-8"))
     assert options
-    secured = found[1].replace("grpcurl", grpcurl, 1).replace("-plaintext", options[1]).replace("127.0.0.1:19091", "$0")
-    assert publish_securely(["sh", "-c", secured], tmp_path, "GRPC") == 1
+    publish = blocks(GUIDE, "sh")[1].replace("grpcurl", grpcurl, 1).replace("-plaintext", options[1])
+    with Embedded(tmp_path / "ottla-data", nodes=1, processes=True, secure=True) as cluster:
+        cluster.topic("orders")
+        publish = publish.replace("127.0.0.1:19091", LocalCluster(tmp_path / "ottla-data").node(1).grpc)
+        subprocess.run(["sh", "-ec", variables + publish], cwd=tmp_path, check=True, timeout=LIMIT_S)
+        assert len(cluster.read("orders")) == 1
+
+
+def test_the_code_of_the_guide_is_from_the_python_example() -> None:
+    sources = [path.read_text("utf-8") for path in EXAMPLES.glob("python/*.py")]
+    lines = {line.strip() for source in sources for line in source.splitlines()}
+    assert {line.strip() for line in "".join(blocks(GUIDE, "python")).splitlines()} - lines == {"..."}
+
+
+def test_the_service_config_repeats_calls_and_limits_their_time(ottla_cluster: Cluster) -> None:
+    options = [("grpc.service_config", (ROOT / "proto/service_config.json").read_text("utf-8"))]
+    request = pb.PublishRequest(topic=ottla_cluster.topic(), records=[Record(value=b"x")], request_id="once")
+    with (
+        stopping_server() as (stopping, was_called),
+        grpc.insecure_channel(f"ipv4:{stopping},{ottla_cluster.grpc}", options) as channel,
+    ):
+        client = MessagingServiceStub(channel)
+        ottla_cluster.wait_until(lambda: client.Publish(request).records and was_called(), timeout=LIMIT_S)
+    assert len(ottla_cluster.read(request.topic)) == 1
+    # Like a hanging node, this socket accepts connections and never responds.
+    with (
+        socket.create_server(("127.0.0.1", 0)) as silent,
+        grpc.insecure_channel(f"127.0.0.1:{silent.getsockname()[1]}", options) as channel,
+        pytest.raises(grpc.RpcError, match="DEADLINE_EXCEEDED"),
+    ):
+        MessagingServiceStub(channel).Publish.future(request, wait_for_ready=True).result(LIMIT_S)
 
 
 def judged(checker: Sequence[str], text: str) -> str:

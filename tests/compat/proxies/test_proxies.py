@@ -4,7 +4,6 @@ The programs stay idle for longer than the proxies' idle timeout.
 """
 
 import asyncio
-import os
 import random
 import re
 import shutil
@@ -19,8 +18,8 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.compat.clients.programs import ROOT, go, node
-from tests.compat.messaging.programs import blocks
+from tests.compat.clients.programs import ROOT, fetch, go, node
+from tests.compat.messaging.programs import EXAMPLES
 from tests.compat.proxies.running import running
 from tests.timeouts import LIMIT_S
 
@@ -100,13 +99,11 @@ def in_go(tmp_path_factory: pytest.TempPathFactory) -> Programs:
     """The Go programs, with code that is generated as the document says."""
     folder = tmp_path_factory.mktemp("go") / "fruit"
     shutil.copytree(HERE / "go", folder)
-    for package in ("protobuf/cmd/protoc-gen-go", "grpc/cmd/protoc-gen-go-grpc"):
-        go(folder, f"google.golang.org/{package}", folder / Path(package).name)
-    (folder / "buf.gen.yaml").write_text(blocks("yaml")[0], "utf-8")
+    shutil.copy(EXAMPLES / "go/buf.gen.yaml", folder)
+    fetch(["go", "mod", "download"], folder)
     (folder / "main.go").write_text(_block("go"), "utf-8")
-    plugins = os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
     buf = str(Path(sys.executable).with_name("buf"))
-    subprocess.run([buf, "generate", str(PROTO)], cwd=folder, env=plugins, check=True)
+    subprocess.run([buf, "generate", str(PROTO)], cwd=folder, check=True)
     silent = go(folder, "./idle", folder / "silent")
     return Programs(folder, silent, go(folder, ".", folder / "shown"))
 

@@ -112,7 +112,7 @@ def test_a_stream_takes_records_for_now_and_for_later(ottla_cluster: Cluster, li
 def test_the_pages_program_does_what_it_says(
     ottla_cluster: Cluster, listeners: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    page = (ROOT / "docs/guides/grpc.md").read_text("utf-8").partition("## Delayed records")[2]
+    page = (ROOT / "docs/reference/grpc.md").read_text("utf-8").partition("## Delayed records")[2]
     program = re.search(r"^```python\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     assert program is not None
     topic = ottla_cluster.topic()

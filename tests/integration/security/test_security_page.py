@@ -120,10 +120,10 @@ def test_only_the_owner_can_read_secrets_and_no_log_has_them(terminal: Terminal)
 
 
 @pytest.mark.parametrize(
-    ("page", "language"), [("python", "py"), ("kafka", "python"), ("grpc", "python"), ("grpc", "bash")]
+    ("page", "language"), [("guides/python", "py"), ("guides/kafka", "python"), ("reference/grpc", "bash")]
 )
 def test_the_example_of_a_page_sends_a_record(terminal: Terminal, page: str, language: str) -> None:
-    (code,) = blocks(f"docs/guides/{page}.md", "TLS and logins", language)
+    (code,) = blocks(f"docs/{page}.md", "TLS and logins", language)
     before = terminal.records()
     terminal.run(code) if language == "bash" else terminal.run(f"'{sys.executable}' -", stdin=code)
     assert terminal.records() == before + 1

@@ -12,37 +12,30 @@
   <dependencyManagement>
     <dependencies>
       <dependency>
-          <groupId>io.grpc</groupId>
-          <artifactId>grpc-bom</artifactId>
-          <version>${grpc.version}</version>
-          <type>pom</type>
-          <scope>import</scope>
-        </dependency>
+        <groupId>io.grpc</groupId>
+        <artifactId>grpc-bom</artifactId>
+        <version>${grpc.version}</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
     </dependencies>
   </dependencyManagement>
   <dependencies>
     <dependency>
-          <groupId>io.grpc</groupId>
-          <artifactId>grpc-netty-shaded</artifactId>
-          <version>${grpc.version}</version>
-        </dependency>
+      <groupId>io.grpc</groupId>
+      <artifactId>grpc-netty-shaded</artifactId>
+    </dependency>
     <dependency>
-          <groupId>io.grpc</groupId>
-          <artifactId>grpc-protobuf</artifactId>
-          <version>${grpc.version}</version>
-        </dependency>
+      <groupId>io.grpc</groupId>
+      <artifactId>grpc-protobuf</artifactId>
+    </dependency>
     <dependency>
-          <groupId>io.grpc</groupId>
-          <artifactId>grpc-stub</artifactId>
-          <version>${grpc.version}</version>
-        </dependency>
-    <dependency>
-          <groupId>com.google.code.gson</groupId>
-          <artifactId>gson</artifactId>
-          <version>2.13.2</version>
-        </dependency>
+      <groupId>io.grpc</groupId>
+      <artifactId>grpc-stub</artifactId>
+    </dependency>
   </dependencies>
   <build>
+    <finalName>fruit</finalName>
     <plugins>
       <plugin>
         <groupId>io.github.ascopes</groupId>
@@ -50,16 +43,22 @@
         <version>2.13.0</version>
         <configuration>
           <protocVersion>3.25.8</protocVersion>
-          <sourceDirectories><sourceDirectory>proto</sourceDirectory></sourceDirectories>
+          <sourceDirectories><sourceDirectory>../../../proto</sourceDirectory></sourceDirectories>
           <binaryMavenPlugins>
             <binaryMavenPlugin>
-          <groupId>io.grpc</groupId>
-          <artifactId>protoc-gen-grpc-java</artifactId>
-          <version>${grpc.version}</version>
-        </binaryMavenPlugin>
+              <groupId>io.grpc</groupId>
+              <artifactId>protoc-gen-grpc-java</artifactId>
+              <version>${grpc.version}</version>
+            </binaryMavenPlugin>
           </binaryMavenPlugins>
         </configuration>
         <executions><execution><goals><goal>generate</goal></goals></execution></executions>
+      </plugin>
+      <!-- The jar goes next to its dependencies, so that one class path works on every system. -->
+      <plugin>
+        <artifactId>maven-jar-plugin</artifactId>
+        <version>3.4.2</version>
+        <configuration><outputDirectory>target/dependency</outputDirectory></configuration>
       </plugin>
     </plugins>
   </build>

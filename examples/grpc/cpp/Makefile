@@ -1,0 +1,12 @@
+PROTO = ../../../proto
+NAMES = common log messaging
+GENERATED = $(NAMES:%=ottla/v1/%.pb.o) ottla/v1/messaging.grpc.pb.o
+CXXFLAGS = -std=c++17 -I. $(shell pkg-config --cflags grpc++ protobuf)
+
+all: publish consume
+
+publish consume: %: %.cc nodes.h $(GENERATED)
+	$(CXX) $(CXXFLAGS) $< $(GENERATED) $(shell pkg-config --libs grpc++ protobuf) -o $@
+
+$(GENERATED:.o=.cc) &: $(NAMES:%=$(PROTO)/ottla/v1/%.proto)
+	protoc -I$(PROTO) --cpp_out=. --grpc_out=. --plugin=protoc-gen-grpc=$(shell which grpc_cpp_plugin) $^

@@ -1,0 +1,34 @@
+// Prints and acknowledges records as a member of the group billing. Arguments: ADDRESSES TOPIC.
+import { Nodes } from "./nodes.js";
+
+// Processes the records of one stream until it ends.
+async function consume(client, topic) {
+  const stream = client.Consume();
+  stream.write({ subscribe: { group: "billing", topics: [topic], text: true, maxDeliveries: 5, keepaliveMs: 1000 } });
+  // The node responds every second, so three seconds of silence mean that it hangs.
+  const startWatchdog = () => setTimeout(() => stream.cancel(), 3000);
+  let watchdog = startWatchdog();
+  try {
+    for await (const { records } of stream) {
+      clearTimeout(watchdog); // processing may take any time
+      for (const { partition, record, ackId } of records) {
+        console.log(`${partition} ${record.offset} ${record.valueText}`);
+        stream.write({ ack: [ackId] });
+      }
+      watchdog = startWatchdog();
+    }
+  } finally {
+    clearTimeout(watchdog);
+  }
+}
+
+const [addresses, topic] = process.argv.slice(2);
+const nodes = new Nodes(addresses);
+for (;;) {
+  try {
+    await consume(nodes.current, topic);
+    await nodes.failOver(); // the node is shutting down
+  } catch (error) {
+    await nodes.failOver(error);
+  }
+}

@@ -1,0 +1,50 @@
+// The connections to all nodes. A program uses one node until it fails, and then the next.
+import { readFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import grpc from "@grpc/grpc-js";
+import loader from "@grpc/proto-loader";
+
+const includeDirs = [`${import.meta.dirname}/../../../proto`];
+const definition = loader.loadSync("ottla/v1/messaging.proto", { includeDirs, defaults: true, longs: String });
+const { MessagingService } = grpc.loadPackageDefinition(definition).ottla.v1;
+
+const OPTIONS = {
+  // For a name that resolves to several nodes.
+  "grpc.service_config": JSON.stringify({ loadBalancingConfig: [{ round_robin: {} }] }),
+  "grpc.keepalive_time_ms": 10_000,
+  "grpc.keepalive_timeout_ms": 2000,
+};
+const PERMANENT = ["INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED", "UNAUTHENTICATED"];
+
+// On a secure cluster, set CA_FILE and AUTHORIZATION.
+function credentials() {
+  const { CA_FILE, AUTHORIZATION } = process.env;
+  if (!CA_FILE) return grpc.credentials.createInsecure();
+  const headers = new grpc.Metadata();
+  headers.set("authorization", AUTHORIZATION);
+  const login = grpc.credentials.createFromMetadataGenerator((_, reply) => reply(null, headers));
+  return grpc.credentials.createSsl(readFileSync(CA_FILE)).compose(login);
+}
+
+export class Nodes {
+  #clients;
+
+  constructor(addresses) {
+    this.#clients = addresses.split(",").map((address) => new MessagingService(address, credentials(), OPTIONS));
+  }
+
+  get current() {
+    return this.#clients[0];
+  }
+
+  // Changes to the next node. Throws an error that every node would return, or that is not from gRPC.
+  async failOver(error) {
+    if (error) {
+      const status = grpc.status[error.code];
+      if (!status || PERMANENT.includes(status)) throw error;
+      console.error(error.message);
+    }
+    this.#clients.push(this.#clients.shift());
+    await sleep(250);
+  }
+}

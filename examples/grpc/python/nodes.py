@@ -1,0 +1,49 @@
+"""The connections to all nodes. A program uses one node until it fails, and then the next."""
+
+import os
+import sys
+import time
+from collections import deque
+from pathlib import Path
+
+import grpc
+from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
+
+OPTIONS = [
+    ("grpc.lb_policy_name", "round_robin"),  # for a name that resolves to several nodes
+    ("grpc.keepalive_time_ms", 10_000),
+    ("grpc.keepalive_timeout_ms", 2000),
+    ("grpc.http2.ping_timeout_ms", 2000),
+]
+PERMANENT = {"INVALID_ARGUMENT", "NOT_FOUND", "PERMISSION_DENIED", "UNAUTHENTICATED"}
+
+
+def connect(address: str) -> grpc.Channel:
+    """Return a channel. On a secure cluster, set CA_FILE and AUTHORIZATION."""
+    if "CA_FILE" not in os.environ:
+        return grpc.insecure_channel(address, OPTIONS)
+    headers = (("authorization", os.environ["AUTHORIZATION"]),)
+    tls = grpc.ssl_channel_credentials(Path(os.environ["CA_FILE"]).read_bytes())
+    login = grpc.metadata_call_credentials(lambda _, reply: reply(headers, None))
+    return grpc.secure_channel(address, grpc.composite_channel_credentials(tls, login), OPTIONS)
+
+
+class Nodes:
+    """Chooses the node for the next call."""
+
+    def __init__(self, addresses: str) -> None:
+        self._clients = deque(MessagingServiceStub(connect(address)) for address in addresses.split(","))
+
+    @property
+    def current(self) -> MessagingServiceStub:
+        """The client of the node in use."""
+        return self._clients[0]
+
+    def fail_over(self, error: grpc.RpcError | None = None) -> None:
+        """Change to the next node. Exits after an error that every node would return."""
+        if error is not None:
+            print(f"{error.code().name}: {error.details()}", file=sys.stderr)
+            if error.code().name in PERMANENT:
+                sys.exit(1)
+        self._clients.rotate(-1)
+        time.sleep(0.25)
