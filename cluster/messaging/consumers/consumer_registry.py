@@ -61,7 +61,9 @@ class ConsumerRegistry:
         if self._tasks is None:
             work.close()
             raise NotServingError("this node is not ready for consumers: try another one")
-        self._tasks.create_task(self._log_failure(work, name))
+        task = self._tasks.create_task(self._log_failure(work, name))
+        # A task that is cancelled before its first step never awaits the work.
+        task.add_done_callback(lambda _: work.close())
 
     async def _log_failure(self, work: Coroutine[Any, Any, None], name: str) -> None:
         try:
