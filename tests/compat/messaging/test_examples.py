@@ -104,9 +104,11 @@ class Traffic:
             errors = [output.with_suffix(".errors").read_text("utf-8")[-1000:] for output in self._outputs]
             assert self._publisher.poll() is None, errors
             assert now_s < began_s + LIMIT_S, f"{counts} of {goal}: {errors}"
-            self._publisher.stdin.write(input_lines(range(self.sent, counts[0] + 10)))
+            # The publisher is still busy when this returns, and a slow consumer gets no backlog.
+            ahead = min(counts[0], goal) + 10
+            self._publisher.stdin.write(input_lines(range(self.sent, ahead)))
             self._publisher.stdin.flush()
-            self.sent = counts[0] + 10
+            self.sent = ahead
             time.sleep(0.02)
         times_s = ([began_s, *(at_s for at_s in times.values() if at_s > began_s)] for times in self._progress_s)
         return [max((later_s - sooner_s for sooner_s, later_s in pairwise(times)), default=0) for times in times_s]
