@@ -13,5 +13,5 @@ def _alerts(file: str) -> set[str]:
 def test_every_alert_is_explained_and_seen_firing() -> None:
     alerts = _alerts("deploy/monitoring/alerts.yml")
     assert alerts
-    assert _alerts("docs/guides/operations/monitoring.md") == alerts
+    assert _alerts("docs/reference/monitoring.md") == alerts
     assert _alerts("tests/integration/alerts_test.yml") == alerts

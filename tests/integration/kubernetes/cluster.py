@@ -1,4 +1,4 @@
-"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow docs/guides/kubernetes.md."""
+"""A Kubernetes cluster of the real control plane and the stand-ins, in which tests follow the Kubernetes guides."""
 
 import os
 import re
@@ -27,7 +27,7 @@ from tests.needs import find_program
 from tests.timeouts import LIMIT_S, LONG_LEASE
 from tests.tracked import ROOT
 
-PAGE = ROOT / "docs/guides/kubernetes.md"
+PAGES = (ROOT / "docs/guides/kubernetes.md", ROOT / "docs/guides/operations/kubernetes.md")
 MANIFESTS = "deploy/kubernetes"
 BLOCK = re.compile(r"^```(sh|yaml)\n(.*?)^```", re.DOTALL | re.MULTILINE)
 SYNC_PAUSE_S = 0.25
@@ -45,8 +45,8 @@ in_own_namespaces = partial(in_own_network, namespaces=("--pid", "--kill-child",
 
 
 def page_sections() -> dict[str, list[tuple[str, str]]]:
-    """Return the language and text of the page's `sh` and `yaml` blocks, for each heading that has some."""
-    parts = re.split(r"^##+ (.+)\n", PAGE.read_text(encoding="utf-8"), flags=re.MULTILINE)
+    """Return the language and text of the pages' `sh` and `yaml` blocks, for each heading that has some."""
+    parts = re.split(r"^##+ (.+)\n", "".join(page.read_text(encoding="utf-8") for page in PAGES), flags=re.MULTILINE)
     return {
         heading: blocks
         for heading, text in zip(parts[1::2], parts[2::2], strict=True)

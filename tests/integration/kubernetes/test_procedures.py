@@ -1,4 +1,4 @@
-"""The procedures of docs/guides/kubernetes.md, with a real control plane and real nodes, while producers write."""
+"""The procedures of the Kubernetes guides, with a real control plane and real nodes, while producers write."""
 
 import asyncio
 import json

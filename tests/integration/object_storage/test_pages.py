@@ -88,7 +88,7 @@ def test_tiered_storage_page(cluster: LocalCluster, ottla: Ottla) -> None:
     assert last.name in verified.err
     until(lambda: "`ottla backup accept-loss`" in ottla("cluster check").err)
     assert ottla("backup status").code == ottla("backup accept-loss", stdin="n\n").code == 1
-    (command,) = blocks("docs/guides/backup.md", "Effects and failures", "sh")
+    (command,) = blocks("docs/reference/backup.md", "Lost objects", "sh")
     assert shell(cluster, f"echo y | {command}").strip() == "accepted 1 loss"
     assert [
         ottla(command).code for command in ("backup create", "backup verify", "backup status", "cluster check")

@@ -18,15 +18,18 @@ from tests.timeouts import LIMIT_S
 pytestmark = pytest.mark.level("nightly")
 
 DOCS = Path(__file__).parents[3] / "docs/guides"
-# tests/integration/hosts, test_host_nodes.py and test_transactions.py run these pages.
-RUN_ELSEWHERE = {DOCS / "operations" / name for name in ("hosts.md", "backup.md", "cores.md", "transactions.md")}
+# tests/integration/hosts, test_host_nodes.py, test_transactions.py and tests/integration/kubernetes run these pages.
+RUN_ELSEWHERE = {
+    DOCS / "operations" / f"{name}.md" for name in ("hosts", "backup", "cores", "transactions", "kubernetes")
+}
 PAGES = [
     DOCS / "compose.md",
+    DOCS / "local-cluster.md",
     *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE),
-    DOCS.parent / "reference/logs.md",
+    *(DOCS.parent / "reference" / f"{name}.md" for name in ("logs", "monitoring", "operations")),
 ]
 TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
-BLOCK = re.compile(r"^```\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
+BLOCK = re.compile(r"^```\w*\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
 
 @pytest.fixture
@@ -117,6 +120,7 @@ def _a_cluster_on_this_machine(run: Operator, cluster: LocalCluster, tmp_path: P
     assert run("cluster check").startswith("healthy")
     assert run("topics describe --under-replicated") == ""
     assert "SERVING" in run("health")
+    run("cluster scrub")
     assert "has no backup" in run.finds("backup status")
     run("transactions list --open")
     assert "no hanging" in run("transactions find-hanging")
