@@ -18,8 +18,8 @@ from ottla.v1 import messaging_pb2 as pb
 CALL_TIMEOUT_S = 5.0
 RETRY_S = 0.2
 CALLS_MAX = 16
-SILENCE_S = 15.0
-"""A node sends a keepalive every ten seconds."""
+KEEPALIVE_MS, SILENCE_S = 1000, 3.0
+"""The client asks for a response every second, and leaves a node that is silent for three."""
 
 
 class MessagingClient:
@@ -125,7 +125,9 @@ class StreamWorkloadConsumer(MessagingClient):
             async with self._node() as stub, asyncio.timeout(SILENCE_S):
                 if self._stream is None:
                     self._stream = stub.Consume()
-                    subscription = pb.Subscription(group=self._setup.group, topics=[self._setup.topic])
+                    subscription = pb.Subscription(
+                        group=self._setup.group, topics=[self._setup.topic], keepalive_ms=KEEPALIVE_MS
+                    )
                     await self._stream.write(pb.ConsumeRequest(subscribe=subscription))
                 if self._acks:
                     await self._stream.write(pb.ConsumeRequest(ack=self._acks))
