@@ -29,7 +29,7 @@ from ottla.wire.api_keys import ApiKey
 from ottla.wire.api_versions import ADVERTISED
 
 TARGET = Path(__file__).parent / "reference/configuration.md"
-KAFKA = Path(__file__).parent / "guides/kafka.md"
+KAFKA = Path(__file__).parent / "reference/kafka.md"
 RIGHTS = Path(__file__).parent / "reference/required-rights.md"
 INDEX = Path(__file__).parent / "README.md"
 RIGHTS_BEGIN = "<!-- rights table -->"
@@ -226,7 +226,7 @@ def _table(columns: Sequence[str], rows: Iterable[Sequence[str]]) -> str:
 
 
 def kafka_page() -> str:
-    """Return docs/guides/kafka.md with its table of APIs updated."""
+    """Return docs/reference/kafka.md with its table of APIs updated."""
     text = KAFKA.read_text(encoding="utf-8")
     before, _, rest = text.partition(TABLE_BEGIN)
     after = rest.partition(TABLE_END)[2]

@@ -1,4 +1,4 @@
-"""docs/guides/testing-your-app.md does what it says: every block is a test file, or a script."""
+"""The pages on testing an app do what they say: every block is a test file, or a script."""
 
 import re
 
@@ -8,9 +8,8 @@ from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
-BLOCKS = re.findall(
-    r"```python\n(.*?)```", (ROOT / "docs/guides/testing-your-app.md").read_text(encoding="utf-8"), re.DOTALL
-)
+PAGES = [ROOT / "docs/guides/testing-your-app.md", ROOT / "docs/reference/testing.md"]
+BLOCKS = [block for page in PAGES for block in re.findall(r"```python\n(.*?)```", page.read_text("utf-8"), re.DOTALL)]
 
 
 def test_every_block_of_the_page_runs(pytester: pytest.Pytester) -> None:
