@@ -2,10 +2,12 @@
 
 import json
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
+from typing import Any
 
 import httpx
 from cryptography.hazmat.primitives.asymmetric import rsa
@@ -30,10 +32,16 @@ class KubernetesApi:
 
     def __init__(self, client: httpx.Client) -> None:
         self._client = client
+        self._lock = threading.Lock()
+
+    def _request(self, method: str, path: str, **options: Any) -> httpx.Response:
+        # The client's pool may close a connection as idle while another thread begins to use it.
+        with self._lock:
+            return self._client.request(method, path, **options)
 
     def get(self, path: str) -> Resource:
         """Return one object."""
-        resource: Resource = self._client.get(path).raise_for_status().json()
+        resource: Resource = self._request("GET", path).raise_for_status().json()
         return resource
 
     def items(self, path: str) -> list[Resource]:
@@ -42,20 +50,20 @@ class KubernetesApi:
 
     def create(self, path: str, resource: Resource) -> None:
         """Add an object to a collection."""
-        self._client.post(path, json=resource).raise_for_status()
+        self._request("POST", path, json=resource).raise_for_status()
 
     def set_status(self, path: str, uid: str, status: Resource) -> None:
         """Change fields of an object's status, unless the object was deleted or replaced."""
         patch = {"metadata": {"uid": uid}, "status": status}
         headers = {"Content-Type": "application/strategic-merge-patch+json"}
-        response = self._client.patch(f"{path}/status", json=patch, headers=headers)
+        response = self._request("PATCH", f"{path}/status", json=patch, headers=headers)
         if response.status_code != httpx.codes.NOT_FOUND and "metadata.uid" not in response.text:
             response.raise_for_status()
 
     def remove_pod(self, name: str, uid: str) -> None:
         """Complete the deletion of a pod, unless it is gone or was replaced."""
         options = {"gracePeriodSeconds": 0, "preconditions": {"uid": uid}}
-        response = self._client.request("DELETE", f"{CORE}/pods/{name}", json=options)
+        response = self._request("DELETE", f"{CORE}/pods/{name}", json=options)
         if response.status_code not in (httpx.codes.NOT_FOUND, httpx.codes.CONFLICT):
             response.raise_for_status()
 
