@@ -15,7 +15,7 @@ from ottla.chaos.faults.plan import count_in_time, plan_faults
 from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.faults.support import check_supported
 from ottla.chaos.final_checks import FinalChecks
-from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, WarningRaised
+from ottla.chaos.history import ClientsReady, RunAborted, RunStarted, ViolationObserved, WarningRaised
 from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
@@ -30,6 +30,8 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
 
 START_TIMEOUT_S = 90.0
+PATIENCE_S = 10.0
+"""After this time, the user learns why the test has not begun."""
 REPLICAS = 3
 ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
 
@@ -62,6 +64,8 @@ class ChaosRun:
         if isinstance(target, SimulatedTarget) and options and (options.restores or scenario.node_config.get(URL_KEY)):
             self._restores = RestoreCheck(scenario, target, topic, self._storage, self.recorder)
         self.phase = "waiting for the cluster"
+        self.obstacle = ""
+        """Why the cluster was not healthy at the start, if that took long."""
         self.ready_at: float | None = None
         """When all clients had begun to work."""
         self.leftovers: list[str] = []
@@ -186,8 +190,12 @@ class ChaosRun:
         await self._require_health()
 
     async def _require_health(self) -> None:
-        if problem := await self.observer.wait_until_healthy(START_TIMEOUT_S):
-            raise ChaosError(f"the cluster is not healthy before any fault: {problem}")
+        deadline = self.recorder.now() + START_TIMEOUT_S
+        while problem := await self.observer.wait_until_healthy(PATIENCE_S):
+            has_crashed = any(isinstance(event, ViolationObserved) for event in self.recorder.events)
+            if has_crashed or self.recorder.now() > deadline:
+                raise ChaosError(f"the cluster is not healthy before any fault: {problem}")
+            self.obstacle = problem
 
     async def _delete_topics_and_groups(self) -> None:
         admin, groups = self._target.admin, sorted(self.clients.groups)

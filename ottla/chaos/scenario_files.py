@@ -1,5 +1,6 @@
 """Reads and writes scenarios as TOML."""
 
+import codecs
 import json
 import tomllib
 from pathlib import Path
@@ -18,8 +19,14 @@ def load_scenario(name: str, **overrides: object) -> ChaosScenario:
     """Read a built-in scenario or a file. overrides: top-level values, ignored if None. Raises ChaosError."""
     path = BUILT_IN.get(name, Path(name))
     if not path.is_file():
+        # PowerShell completes a name to .\orders.toml, also for a command that runs in a container.
+        path = Path(name.replace("\\", "/"))
+    if not path.is_file():
         raise ChaosError(f"there is no scenario {name!r}: name a TOML file or one of {', '.join(BUILT_IN)}")
-    return parse_scenario(path.read_text(encoding="utf-8", errors="replace"), path.stem, **overrides)
+    data = path.read_bytes()
+    # Windows PowerShell's `>` writes UTF-16, and some editors begin UTF-8 with a byte order mark.
+    text = data.decode("utf-16" if data.startswith(codecs.BOM_UTF16_LE) else "utf-8-sig", errors="replace")
+    return parse_scenario(text, path.stem, **overrides)
 
 
 def parse_scenario(text: str, name: str = "scenario", /, **overrides: object) -> ChaosScenario:

@@ -10,6 +10,7 @@ A secure cluster also has the files of `security_files`.
 """
 
 import json
+import os
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -18,6 +19,7 @@ from typing import Any
 import msgspec
 
 from ottla.cluster.settings.node_config import load
+from ottla.cluster.settings.sources import environment_name
 from ottla.local.errors import LocalClusterError
 from ottla.local.security_files import SecurityFiles
 
@@ -28,6 +30,7 @@ KAFKA_OFFSET = 200
 HTTP_OFFSET = 300
 NODES_MAX = 99
 LISTENERS = ("GRPC", "HTTP", "KAFKA", "PEER")
+IDENTITY_KEYS = ("node.id", "log.dir", "listeners", "controller.quorum.voters")
 
 
 class LocalNode(msgspec.Struct, frozen=True):
@@ -59,6 +62,14 @@ class LocalNode(msgspec.Struct, frozen=True):
             return tomllib.loads(self.config.read_text(encoding="utf-8"))
         except (OSError, tomllib.TOMLDecodeError) as error:
             raise LocalClusterError(f"{self.config} cannot be read: {error}") from None
+
+    def identity_overrides(self) -> list[str]:
+        """Return KEY=VALUE for the settings that tell this node from others, if variables would override its file.
+
+        Such variables are meant for another node. In the image, for example, all nodes would share OTTLA_LOG_DIR.
+        """
+        keys = [key for key in IDENTITY_KEYS if environment_name(key) in os.environ]
+        return [f"{key}={value}" for key, value in self.settings().items() if key in keys] if keys else []
 
     def addresses(self) -> dict[str, str]:
         """Return listener name -> host:port."""

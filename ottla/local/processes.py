@@ -37,6 +37,7 @@ def start(node: LocalNode, settings: Sequence[str] = ()) -> int:
     """
     if state(node) is not ProcessState.STOPPED:
         raise LocalClusterError(f"node {node.node_id} is already running (process {pid(node)})")
+    settings = [*node.identity_overrides(), *settings]
     if can_fork():
         number = fork_node(node.config, node.log, settings)
         _children[number] = partial(os.waitpid, number, os.WNOHANG)

@@ -139,7 +139,7 @@ def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Ite
                 exceeded.append(("downtime", "read_downtime_seconds", gap.seconds, limits.read_downtime_seconds))
             for name, key, seconds, limit in exceeded:
                 if seconds > limit:
-                    text = f"a downtime of {gap}, exceeds {key} = {limit:g}"
+                    text = f"a downtime of {gap}, exceeds the limit of {limit:g} s ({key})"
                     host_explains = seconds - host_delay_s(history, gap.start, gap.end) <= limit
                     yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
         if each.availability < limits.availability:

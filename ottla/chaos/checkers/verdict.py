@@ -150,9 +150,10 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
 
 def _doubts_about_faults(history: History) -> Iterator[str]:
     faults = history.of_type(FaultInjected)
+    are_few = len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults
     if history.run.scenario.faults and not faults:
         yield "No fault was injected."
-    elif len(faults) < INJECTED_SHARE_MIN * history.run.planned_faults and any(host_warnings(history)):
+    elif are_few and any(host_warnings(history)) and not history.of_type(RunAborted):
         yield (
             f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, because the host was "
             f"overloaded: use an idle host, or raise `seconds`."

@@ -50,16 +50,20 @@ class FailoverCheck:
         now = self._recorder.now()
         if self._replaced_at is None:
             if role := await self._observer.role_to_replace(node):
-                return now > self._start + self._limit_s and self._fail(
-                    f"{self._limit_s:g} s after node {node} failed, no other node was {role}"
-                )
+                if now > self._start + self._limit_s:
+                    self.outcome = f"NO FAILOVER within {self._limit_s:g} s"
+                    self._report(f"{self._limit_s:g} s after node {node} failed, no other node was {role}")
+                return bool(self.outcome)
             self._replaced_at = now
+        replaced = f"other nodes led after {self._replaced_at - self._start:.2f} s"
         unserved = list(self._unserved(max(self._replaced_at, earliest_end)))
         for name, partition, deadline in unserved:
             if now > deadline:
-                return self._fail(f"partition {partition} did not serve {name} while node {node} had its fault")
+                self.outcome = f"{replaced}, but {name} WAITED TOO LONG"
+                self._report(f"partition {partition} did not serve {name} in time while node {node} had its fault")
+                return True
         if not unserved:
-            self.outcome = f"other nodes led after {self._replaced_at - self._start:.2f} s"
+            self.outcome = replaced
         return not unserved
 
     def _unserved(self, since: float) -> Iterator[tuple[str, int, float]]:
@@ -70,7 +74,5 @@ class FailoverCheck:
                     if served_at < since:
                         yield name, partition, max(served_at, self._start) + self._send_interval_s + limit_s
 
-    def _fail(self, text: str) -> bool:
-        self.outcome = "NO FAILOVER"
+    def _report(self, text: str) -> None:
         self._recorder.record(ViolationObserved(self._recorder.now(), "no-failover", text))
-        return True

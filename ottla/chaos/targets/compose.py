@@ -4,6 +4,7 @@ import asyncio
 import inspect
 import io
 import os
+import re
 import socket
 import subprocess
 import tarfile
@@ -21,6 +22,7 @@ from ottla.chaos.targets.running import RunningTarget
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
 
 PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
+ONE_OFF_LABEL = "com.docker.compose.oneoff"
 GRPC_PORT, GRPC_HOST_PORT, KAFKA_PORT, KAFKA_HOST_PORT, PEER_PORT = 9090, 9091, 9092, 9093, 9190
 """The ports of the listeners in docker-compose.yml."""
 METHODS = {"kill": "kill", "stop": "stop", "start": "start", "pause": "pause", "resume": "unpause"}
@@ -49,13 +51,10 @@ class ComposeTarget(RunningTarget):
             self._api = _connect()
             member = self._api.inspect_container(_first_container(command) if command else socket.gethostname())
             project = member["Config"]["Labels"][PROJECT_LABEL]
-            containers = self._api.containers(filters={"label": f"{PROJECT_LABEL}={project}"})
-        services = {container["Labels"][SERVICE_LABEL]: container for container in containers}
-        nodes = {
-            int(name[4:]): services[name] for name in sorted(services) if name[:4] == "node" and name[4:].isdigit()
-        }
-        if not nodes:
-            raise ChaosError(f"no node of the compose project {project} is running: {NOT_RUNNING}")
+            containers = self._api.containers(all=True, filters={"label": f"{PROJECT_LABEL}={project}"})
+        nodes = _running_nodes(
+            project, [container for container in containers if command or container["Id"] != member["Id"]]
+        )
         if command:
             kafka = [_published_address(container, KAFKA_HOST_PORT) for container in nodes.values()]
             grpc = [_published_address(container, GRPC_HOST_PORT) for container in nodes.values()]
@@ -196,6 +195,26 @@ class ComposeTarget(RunningTarget):
             "the containers were not inspected",
             lambda: {node: self._api.inspect_container(container) for node, container in self._containers.items()},
         )
+
+
+def _running_nodes(project: str, containers: Sequence[Any]) -> dict[int, Any]:
+    """Return the container of each node. Raises ChaosError if one is down or paused, or if another test is running."""
+    nodes = {}
+    for container in containers:
+        service, state = container["Labels"][SERVICE_LABEL], container["State"]
+        if service == "chaos" and state == "running":
+            raise ChaosError(
+                f"another test is running: wait for it, or end it with `docker stop {container['Id'][:12]}`"
+            )
+        # `docker compose run node1` creates a container that is not a node.
+        if re.fullmatch(r"node\d+", service) and container["Labels"].get(ONE_OFF_LABEL) != "True":
+            if state != "running":
+                command = "unpause" if state == "paused" else "start"
+                raise ChaosError(f"the container of {service} is {state}: run `docker compose {command} {service}`")
+            nodes[int(service.removeprefix("node"))] = container
+    if not nodes:
+        raise ChaosError(f"no node of the compose project {project} is running: {NOT_RUNNING}")
+    return dict(sorted(nodes.items()))
 
 
 def _nodes_with_status(states: dict[int, Any], *statuses: str) -> list[int]:

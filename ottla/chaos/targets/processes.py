@@ -132,7 +132,8 @@ class ProcessTarget:
             raise ChaosError(f"node {node} has not stopped after {STOP_TIMEOUT_S:g} s; see its log")
 
     async def _start_node(self, node: int) -> None:
-        arguments = [str(self._nodes[node].config), str(node), *self._overrides.get(node, ())]
+        overrides = [*self._nodes[node].identity_overrides(), *self._overrides.get(node, ())]
+        arguments = [str(self._nodes[node].config), str(node), *overrides]
         with self._nodes[node].log.open("ab") as log:
             process = self._processes[node] = ChildProcess.spawn("-m", node_process.__name__, *arguments, stderr=log)
         reader, self._writers[node] = await asyncio.open_connection(sock=process.connection)

@@ -16,9 +16,12 @@ REFRESH_S = 0.5
 
 async def show_progress(run: ChaosRun) -> None:
     """Update the display until cancelled."""
-    console, shown = Console(stderr=True), 0
+    console, shown, obstacle = Console(stderr=True), 0, ""
     with Live(console=console, auto_refresh=False, transient=True, redirect_stdout=False) as live:
         while True:
+            if run.obstacle != obstacle:
+                obstacle = run.obstacle
+                console.print(Text(f"waiting for the cluster: {obstacle}"), soft_wrap=True)
             new = run.recorder.events[shown:]
             shown += len(new)
             for event in new:

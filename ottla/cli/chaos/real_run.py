@@ -29,7 +29,7 @@ INTERRUPTED = 130
 
 def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -> None:
     """Show the planned faults, and ask unless `yes`. Raises ChaosError if the user does not agree."""
-    plan = plan_faults(scenario, scenario.seed or 0)
+    plan_faults(scenario, scenario.seed or 0)  # An invalid scenario is refused before the question.
     check_supported(scenario, target)
     lines = [
         f"  {', '.join(rule.kinds)} on {', '.join(rule.roles)}: "
@@ -38,7 +38,7 @@ def confirm_faults(scenario: ChaosScenario, target: ChaosTarget, *, yes: bool) -
     ]
     if scenario.overlap:
         lines.append("Faults overlap, so all brokers may be down at once.")
-    echo("\n".join([f"Up to {len(plan)} faults on {target.description}:", *lines]), err=True)
+    echo("\n".join([f"Planned faults on {target.description}:", *lines]), err=True)
     echo("The test uses its own topics and groups, but the faults affect every client of the cluster.", err=True)
     if not (yes or (sys.stdin.isatty() and typer.confirm("Inject these faults?", err=True))):
         raise ChaosError("no fault was injected: confirm at a terminal, or pass --yes")

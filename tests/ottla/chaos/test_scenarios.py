@@ -97,6 +97,12 @@ def test_a_refusal_says_what_would_work(name: str, advice: str) -> None:
         check_supported(load_scenario(name), HookTarget("host:1", {"kill": "true", "start": "true"}))
 
 
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_a_file_from_windows_is_read(encoding: str, tmp_path: Path) -> None:
+    (tmp_path / "orders.toml").write_bytes("seconds = 7\r\n".encode(encoding))
+    assert load_scenario(f"{tmp_path}\\orders.toml").seconds == 7
+
+
 def test_faults_that_last_longer_than_their_interval_do_not_all_count_as_planned() -> None:
     scenario = ChaosScenario(seconds=20, fault_every=1, faults=(FaultRule(("kill",), seconds=5),))
     assert count_in_time(plan_faults(scenario, 0), scenario) == 4
