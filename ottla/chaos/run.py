@@ -3,12 +3,10 @@
 import asyncio
 from collections.abc import Iterator, Mapping
 
-from msgspec.structs import replace
-
 from ottla.chaos.apps.app_run import AppUnderTest
 from ottla.chaos.clients.workload import WorkloadClients
 from ottla.chaos.errors import ChaosError
-from ottla.chaos.faults.failover import DOWNTIME_S, KAFKA_DOWNTIME_S
+from ottla.chaos.faults.failover import with_client_timeouts, with_downtime_limits
 from ottla.chaos.faults.kinds import KINDS
 from ottla.chaos.faults.nemesis import Nemesis
 from ottla.chaos.faults.plan import count_in_time, plan_faults
@@ -41,8 +39,8 @@ class ChaosRun:
 
     def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
         """topic: a name that is not in use; it also starts the names of the groups. Raises ChaosError."""
+        self.scenario = scenario = with_client_timeouts(scenario)
         assert scenario.seed is not None
-        self.scenario = scenario
         self._target = target
         self._topic = topic
         self._plan = plan_faults(scenario, scenario.seed)
@@ -79,7 +77,7 @@ class ChaosRun:
             try:
                 await target.open()
             finally:
-                self._set_downtime_limits()
+                self.scenario = with_downtime_limits(self.scenario, is_ottla=target.is_ottla)
                 watches = tuple(self._watches())
                 planned = count_in_time(self._plan, self.scenario)
                 recorder.record(
@@ -92,23 +90,11 @@ class ChaosRun:
         finally:
             await run_uncancelled(self._clean_up())
 
-    def _set_downtime_limits(self) -> None:
-        """Give a scenario that waits for failovers the limits that suit the cluster, unless it has its own."""
-        if any(fault.until_failover for fault in self._plan):
-            guarantees = self.scenario.guarantees
-            limit_s = guarantees.downtime_seconds or (DOWNTIME_S if self._target.is_ottla else KAFKA_DOWNTIME_S)
-            guarantees = replace(
-                guarantees,
-                downtime_seconds=limit_s,
-                read_downtime_seconds=guarantees.read_downtime_seconds or 2 * limit_s,
-            )
-            self.scenario = replace(self.scenario, guarantees=guarantees)
-
     def _watches(self) -> Iterator[str]:
         yield from (*self._target.watches, "no-recovery", *(self._app.watches if self._app else ()))
         if self.scenario.guarantees.no_slow_nodes and self._target.grpc:
             yield "judged-slow"
-        if any(fault.until_failover for fault in self._plan):
+        if self.scenario.waits_for_failovers:
             yield "no-failover"
         if self._storage.topics:
             yield "wrong-read"

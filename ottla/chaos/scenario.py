@@ -43,7 +43,7 @@ class Workload(_Section, frozen=True):
     checker. metadata_clients: change and describe settings of the topic, for the same checker. swarm: each seed runs
     only some of the clients. timestamp_age: the timestamps of the records are so many seconds old, except those of
     `publish`.
-    producer_config: settings of librdkafka's producers; the simulator ignores them.
+    producer_config, consumer_config: settings of librdkafka's clients; the simulator ignores them.
     """
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
@@ -59,6 +59,7 @@ class Workload(_Section, frozen=True):
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
     topic_config: dict[str, str] = {}
     producer_config: dict[str, str] = {}
+    consumer_config: dict[str, str] = {}
     swarm: bool = False
     timestamp_age: Annotated[float, Meta(gt=0, le=10**9)] | None = None
 
@@ -273,6 +274,11 @@ class ChaosScenario(_Section, frozen=True):
         """The ids of the nodes on each host, for a cluster that the test starts. The first of each is a voter."""
         count = min(self.nodes, (self.simulator and self.simulator.hosts) or self.nodes)
         return [tuple(range(first, self.nodes + 1, count)) for first in range(1, count + 1)]
+
+    @property
+    def waits_for_failovers(self) -> bool:
+        """Whether any fault has `until_failover`."""
+        return any(rule.until_failover for rule in self.faults)
 
     @property
     def node_settings(self) -> dict[str, str]:

@@ -122,7 +122,10 @@ class KafkaWorkloadConsumer:
         if setup.kind != "kafka-848":
             # A member whose coordinator dies while it leaves holds up its group for this long; the default is 45 s.
             own["session.timeout.ms"] = 10_000
-        self._consumer = Consumer(SETTINGS | own)
+        try:
+            self._consumer = Consumer({**SETTINGS, **own, **setup.consumer_config})
+        except KafkaException as error:
+            raise ChaosError(f"librdkafka refuses the scenario's consumer_config: {error.args[0].str()}") from None
         self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")
         self._polled: list[Polled] = []
 

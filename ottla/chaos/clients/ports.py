@@ -29,7 +29,7 @@ class FatalClientError(Exception):
 class ClientSetup(NamedTuple):
     """How to create a client. kind: its name in the scenario. group: empty for none. seed: for its random choices.
 
-    producer_config: settings of librdkafka.
+    producer_config, consumer_config: settings of librdkafka.
     """
 
     kind: str
@@ -44,6 +44,7 @@ class ClientSetup(NamedTuple):
     delivery_timeout_s: float = 60
     padding: Sequence[tuple[str, bytes]] = ()
     """Headers of each record of the simulator's producers, which then compress their batches."""
+    consumer_config: Mapping[str, str] = {}
 
     def timestamp_ms(self) -> int:
         """Return the timestamp for a record that is sent now."""

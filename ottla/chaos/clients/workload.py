@@ -63,7 +63,7 @@ class WorkloadClients:
         partitions, config = self._workload.partitions, self._workload.producer_config
         age_s = self._workload.timestamp_age or 0
         setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config, age_s)
-        return f"{name}-{kind}", setup._replace(padding=self._padding)
+        return f"{name}-{kind}", setup._replace(padding=self._padding, consumer_config=self._workload.consumer_config)
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
         """Start all clients, and wait until every partition has served each. Raises ChaosError."""

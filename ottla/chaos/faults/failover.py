@@ -2,6 +2,8 @@
 
 from collections.abc import Iterator, Mapping
 
+from msgspec.structs import replace
+
 from ottla.chaos.clients.recorded import ClientProgress
 from ottla.chaos.history import ViolationObserved
 from ottla.chaos.observer import ClusterObserver
@@ -11,6 +13,30 @@ from ottla.chaos.scenario import ChaosScenario
 DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
 """The default limits. Ottla replaces a silent node after about 2 s. Apache Kafka fences a broker after 9 s, and a new
 controller gives every broker a new session."""
+PRODUCER_CONFIG, CONSUMER_CONFIG = {"socket.timeout.ms": "1000"}, {"socket.timeout.ms": "2000"}
+"""By default, librdkafka waits a minute for a paused node's response, also for metadata, before it asks another one."""
+
+
+def with_client_timeouts(scenario: ChaosScenario) -> ChaosScenario:
+    """Return a scenario whose librdkafka clients notice a failover, if it waits for one."""
+    if not scenario.waits_for_failovers:
+        return scenario
+    workload = replace(
+        scenario.workload,
+        producer_config=PRODUCER_CONFIG | scenario.workload.producer_config,
+        consumer_config=CONSUMER_CONFIG | scenario.workload.consumer_config,
+    )
+    return replace(scenario, workload=workload)
+
+
+def with_downtime_limits(scenario: ChaosScenario, *, is_ottla: bool) -> ChaosScenario:
+    """Return a scenario with both limits of downtime, if it waits for failovers. Its own limits stay."""
+    if not scenario.waits_for_failovers:
+        return scenario
+    limit_s = scenario.guarantees.downtime_seconds or (DOWNTIME_S if is_ottla else KAFKA_DOWNTIME_S)
+    read_limit_s = scenario.guarantees.read_downtime_seconds or 2 * limit_s
+    guarantees = replace(scenario.guarantees, downtime_seconds=limit_s, read_downtime_seconds=read_limit_s)
+    return replace(scenario, guarantees=guarantees)
 
 
 class FailoverCheck:

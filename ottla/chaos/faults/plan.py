@@ -12,6 +12,8 @@ from ottla.chaos.faults.replicas import DamageReplica
 from ottla.chaos.scenario import ChaosScenario, FaultRule, ReplicaDamage
 
 FIRST_AT_S = 2.0
+FAILOVER_SHARE = 0.25
+"""A failover is expected to take this share of the allowed downtime."""
 
 
 class PlannedFault(NamedTuple):
@@ -112,7 +114,8 @@ def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:
         begins = max((fault.at, *others))
         if begins > scenario.seconds:
             return count
-        busy_until[place] = begins + (0 if fault.extends_test else fault.seconds)
+        failover_s = FAILOVER_SHARE * (scenario.guarantees.downtime_seconds or 0) if fault.until_failover else 0
+        busy_until[place] = begins + (0 if fault.extends_test else max(fault.seconds, failover_s))
     return len(plan)
 
 
