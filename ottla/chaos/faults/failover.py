@@ -13,6 +13,8 @@ from ottla.chaos.scenario import ChaosScenario
 DOWNTIME_S, KAFKA_DOWNTIME_S = 10.0, 60.0
 """The default limits. Ottla replaces a silent node after about 2 s. Apache Kafka fences a broker after 9 s, and a new
 controller gives every broker a new session."""
+READ_FACTOR = 3
+"""Consumers may wait longer by default, because a group may need a session timeout and a rebalance."""
 PRODUCER_CONFIG, CONSUMER_CONFIG = {"socket.timeout.ms": "1000"}, {"socket.timeout.ms": "2000"}
 """By default, librdkafka waits a minute for a paused node's response, also for metadata, before it asks another one."""
 
@@ -34,7 +36,7 @@ def with_downtime_limits(scenario: ChaosScenario, *, is_ottla: bool) -> ChaosSce
     if not scenario.waits_for_failovers:
         return scenario
     limit_s = scenario.guarantees.downtime_seconds or (DOWNTIME_S if is_ottla else KAFKA_DOWNTIME_S)
-    read_limit_s = scenario.guarantees.read_downtime_seconds or 2 * limit_s
+    read_limit_s = scenario.guarantees.read_downtime_seconds or READ_FACTOR * limit_s
     guarantees = replace(scenario.guarantees, downtime_seconds=limit_s, read_downtime_seconds=read_limit_s)
     return replace(scenario, guarantees=guarantees)
 

@@ -50,7 +50,7 @@ MaxDowntime = Annotated[
         parser=common.duration_s,
         metavar="DURATION",
         help="The test fails if a client waits longer, such as 5s. Default: as the scenario says. For `failover`, that "
-        "is 10s for producers and 20s for consumers with Ottla, and 60s and 120s with other brokers.",
+        "is 10s for producers and 30s for consumers with Ottla, and 60s and 180s with other brokers.",
     ),
 ]
 OUT_HELP = "The directory for report.html, verdict.json and junit.xml."
