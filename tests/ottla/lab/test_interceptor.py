@@ -8,7 +8,9 @@ from ottla.lab.interceptor import Interceptions, Interceptor
 
 
 def test_a_node_answers_normally_outside_an_interception() -> None:
-    node: Any = SimpleNamespace(produce=None, header=None, api_versions=None, connection_lost=None)
+    node: Any = SimpleNamespace(
+        produce=None, lease_expired_s=None, header=None, api_versions=None, connection_lost=None
+    )
     listener: Any = SimpleNamespace()
     interceptions = Interceptions()
     listener.dispatcher = interceptions.answering(1, listener, node)
