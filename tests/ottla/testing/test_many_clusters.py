@@ -9,8 +9,8 @@ import pytest
 pytestmark = pytest.mark.level("nightly")
 
 TESTS = """
-import os, threading, time
-import pytest
+import threading, time
+import psutil, pytest
 
 def left():
     return {each.name for each in threading.enumerate()}, psutil.Process().num_fds()
