@@ -6,6 +6,7 @@ If timestamps do not increase, a lookup may have to read every batch of a segmen
 from collections import deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import NamedTuple
 
@@ -15,6 +16,7 @@ from ottla.records.record import UNREADABLE, keyed_records, unpacked
 from ottla.records.transactions import AbortedTransaction
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_in_steps
 from ottla.storage.errors import READ_ERRORS, OffsetOutOfRangeError
+from ottla.storage.log_replay import open_transactions_before
 from ottla.storage.log_state import LogState
 from ottla.storage.segment import Segment
 from ottla.storage.work_steps import BATCHES_PER_STEP, RECORDS_PER_STEP, WithJobs, run_steps_in_turn
@@ -80,12 +82,13 @@ def read(
 def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
     """Return the aborted transactions of one read, as PartitionLog.aborted_transactions describes."""
     number = log.segment_index(end - 1)
-    if start >= end or not log.segments[number].has_transactions:
+    segment = log.segments[number]
+    if start >= end or not segment.has_transactions:
         return []
     try:
         # A damaged range may have the marker of any transaction.
-        log.segments[number].require_intact(start)
-        index, still_open = log.segments[number].transactions(reads), log.producers.transactions.first_offsets
+        segment.require_intact(start)
+        index, still_open = segment.transactions(reads), log.producers.transactions.first_offsets
         aborted = list(index.aborted_between(start, end))
         ended_later = {
             producer_id: first_offset
@@ -99,6 +102,9 @@ def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads =
                 first_offset, (marker_offset, commit) = ended_later.pop(producer_id), markers[producer_id]
                 if not commit:
                     aborted.append(AbortedTransaction(producer_id, first_offset, marker_offset))
+        aborted = index.with_earlier_records(
+            aborted, range(start, end), partial(open_transactions_before, segment, reads)
+        )
     except READ_ERRORS as error:
         raise log.failed("read", error) from error
     return sorted(aborted, key=attrgetter("first_offset"))

@@ -1,15 +1,17 @@
 """Rebuilds producer states and leader epochs from the log after a restart or a truncation."""
 
 from collections.abc import Sequence
+from functools import partial
 
 import msgspec
 
 from ottla.records.transactions import marker_at
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
+from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.leader_epochs import LeaderEpochs
-from ottla.storage.producers.producer_state import ProducerStates
+from ottla.storage.producers.producer_state import ProducerStates, open_transactions_in
 from ottla.storage.segment import Segment
 from ottla.storage.segment_check import DamagedRange
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
@@ -76,6 +78,23 @@ def snapshot_of(segment: Segment) -> ProducerStates | None:
         return ProducerStates.decode(found[1]) if found is not None else None
     except (UnreadableFileError, msgspec.DecodeError):
         # An older snapshot and more of the log give the same state.
+        return None
+
+
+def open_transactions_before(segment: Segment, reads: DiskReads) -> dict[int, int] | None:
+    """Return the first offsets of the transactions that are open at a segment's start; None without a snapshot."""
+    if segment.snapshot is not None:
+        return open_transactions_in(segment.snapshot)
+    if not segment.base_offset:
+        return {}
+    return reads.from_thread(segment, "snapshot", partial(_load_open_transactions, segment.disk, segment.stem))
+
+
+def _load_open_transactions(disk: Disk, stem: str) -> dict[int, int] | None:
+    try:
+        saved = checkpoint.read(disk, f"{stem}.snapshot")
+        return None if saved is None else open_transactions_in(saved[1])
+    except (UnreadableFileError, msgspec.DecodeError):
         return None
 
 

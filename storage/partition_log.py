@@ -213,6 +213,7 @@ class PartitionLog:
     def aborted_transactions(self, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
         """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
 
+        One that has neither a record nor its marker in the segment is left out.
         Raises LogDamagedError, LogOfflineError.
         """
         return log_lookup.aborted_transactions(self._state, start, end, reads)

@@ -5,7 +5,7 @@ A transaction that is open at the end of a segment is decided by its producer's 
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from operator import itemgetter
 
 import msgspec
@@ -53,6 +53,38 @@ class TransactionIndex(msgspec.Struct, array_like=True):
                 return
             if first_offset < end:
                 yield AbortedTransaction(producer_id, first_offset, marker_offset)
+
+    def with_earlier_records(
+        self, aborted: list[AbortedTransaction], offsets: range, open_before: Callable[[], Mapping[int, int] | None]
+    ) -> list[AbortedTransaction]:
+        """Complete the aborted transactions of a read with the parts that lie before this segment.
+
+        Each abort marker needs its transaction: librdkafka before 1.7 takes the producer's next one for it.
+        open_before: returns the first offsets of the transactions that are open at the segment's start, or None if they
+        are unknown. It may read a file, so it is called only if a producer's first transaction here is aborted.
+        """
+        markers = {
+            producer_id: offset
+            for producer_id, (offset, commit) in self.first_markers.items()
+            if not commit and offset >= offsets.start
+        }
+        markers |= {
+            producer_id: marker_offset
+            for producer_id, _, marker_offset in aborted
+            if producer_id not in self.first_markers
+        }
+        if not markers:
+            return aborted
+        begun = open_before()
+        first_offsets = {(producer_id, marker_offset): first for producer_id, first, marker_offset in aborted}
+        for producer_id, marker_offset in markers.items():
+            if begun is not None and producer_id in begun:
+                first_offsets[producer_id, marker_offset] = begun[producer_id]
+            elif begun is None and marker_offset in offsets:
+                first_offsets.setdefault((producer_id, marker_offset), marker_offset)
+        return [
+            AbortedTransaction(producer_id, first, marker) for (producer_id, marker), first in first_offsets.items()
+        ]
 
     def truncated(self, end: int, open_transactions: Mapping[int, int]) -> "TransactionIndex":
         """Return the index of the batches before `end`, given the transactions that are open there."""

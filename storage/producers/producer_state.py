@@ -325,6 +325,13 @@ _snapshot_decoder = msgspec.msgpack.Decoder(tuple[int, list[_Row]])
 _transactions_decoder = msgspec.msgpack.Decoder(tuple[int, bytes, dict[int, MarkerMetadata], dict[int, int]])
 
 
+def open_transactions_in(snapshot: bytes) -> dict[int, int]:
+    """Return the first offsets of a snapshot's open transactions. Raises as `ProducerStates.decode`."""
+    if len(snapshot) > 1:
+        formats.PRODUCER_STATE.check(snapshot[1], "a snapshot of producers")
+    return {} if snapshot[1:2] == b"\x01" else _transactions_decoder.decode(snapshot)[3]
+
+
 def _mark_of(kept: KeptRequest) -> BatchMetadata:
     return BatchMetadata(0, kept.last_offset - kept.first_offset, kept.first_offset, kept.last_offset)
 

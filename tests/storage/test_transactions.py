@@ -192,6 +192,35 @@ def test_compaction_removes_aborted_records_and_later_the_markers_that_all_repli
     assert simulate(run())[4:] == ([4, 5, 9] if all_in_sync else [4, 5, 7, 9])
 
 
+@pytest.mark.parametrize("seed", seeds(30))
+def test_each_read_lists_the_aborted_transactions_of_its_batches_with_their_first_offsets(seed: int) -> None:
+    """As in Kafka, a marker lists its transaction, too, wherever that began. One without records is not listed."""
+    rng, log, aborted = random.Random(seed), new_log(LogConfig(segment_bytes=300)), []
+    offsets: dict[int, list[int]] = {}
+    for producer_id, action in [*((rng.randrange(3), rng.random()) for _ in range(80)), (0, 1), (1, 1), (2, 1)]:
+        if action < 0.6:
+            offsets.setdefault(producer_id, []).append(write(log, producer_id))
+        elif action < 0.65:
+            simulate(log.checkpoint())
+        else:
+            marker_offset, records = end(log, producer_id, commit=action < 0.75), offsets.pop(producer_id, [])
+            if records and action >= 0.75:
+                aborted.append(((producer_id, records[0], marker_offset), {*records, marker_offset}))
+    for start in range(log.log_end_offset):
+        stop = end_offset(log.read(start, rng.choice((1, 1000)), end_offset=log.log_end_offset))
+        needed = {entry for entry, batches in aborted if not batches.isdisjoint(range(start, stop))}
+        overlapping = {entry for entry, _ in aborted if entry[1] < stop and start <= entry[2]}
+        assert needed <= set(log.aborted_transactions(start, stop)) <= overlapping
+
+
+def test_an_abort_marker_is_listed_even_if_the_start_of_its_transaction_is_unknown() -> None:
+    log = new_log(LogConfig(segment_bytes=100))
+    write(log, 1)
+    marker_offset = end(log, 1, commit=False)
+    log.segments[-1].snapshot = None
+    assert log.aborted_transactions(marker_offset, marker_offset + 1) == [(1, marker_offset, marker_offset)]
+
+
 def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark() -> None:
     log = new_log()
     write(log, -1)

@@ -73,11 +73,13 @@ class Chunk(NamedTuple):
         if len(chunks) == 1:
             return chunks[0]
         aborted = {transaction[:2]: transaction for chunk in chunks for transaction in chunk.aborted}
+        # Chunks may know different first offsets of one transaction. Clients need exactly one entry for each marker.
+        by_marker = {(entry.producer_id, entry.last_offset): entry for entry in sorted(aborted.values(), reverse=True)}
         return cls.of(
             range(chunks[0].base_offset, chunks[-1].end_offset),
             max(chunk.append_ms for chunk in chunks),
             memoryview(b"".join(chunk.batches for chunk in chunks)),
-            sorted(aborted.values(), key=lambda transaction: transaction.first_offset),
+            sorted(by_marker.values(), key=lambda transaction: transaction.first_offset),
         )
 
 

@@ -333,6 +333,9 @@ async def test_a_chunk_knows_the_aborted_transactions_that_end_in_later_objects(
         await cluster.until_remote(44)
         assert await cluster.read() == numbered(range(1, 41)) | {42: "committed"}
         await cluster.restart_all()
+        at_marker = await cluster.fetch_once(41, isolation=Isolation.READ_STABLE)
+        assert at_marker.aborted == [(producer.id.producer_id, 0, 41)]
+        await cluster.restart_all()
         for key in [key for key in cluster.objects() if "/0-" not in key]:
             del cluster.stores.objects[key]
         fetched = await cluster.fetch_once(0, isolation=Isolation.READ_STABLE)
