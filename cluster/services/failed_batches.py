@@ -11,6 +11,7 @@ from collections import OrderedDict
 from struct import Struct
 from typing import NamedTuple
 
+from ottla.errors import OttlaError
 from ottla.records.batch import HEADER_BYTES
 from ottla.records.buffer import Buffer
 from ottla.storage.producers.producer_state import advance_sequence
@@ -50,15 +51,20 @@ def sequence_range(connection_id: int, topic: str, partition: int, batch: Buffer
 
 
 class FailedBatches:
-    """Remembers the batches that got a retriable error and were not sent again."""
+    """Remembers the batches that got an error and were not sent again."""
 
     def __init__(self) -> None:
-        # The end of each failed batch, and the complement of the start of each batch that has met a gap.
-        self._positions: OrderedDict[int, None] = OrderedDict()
+        # The end of each failed batch, and the complement of the start of each batch that has met a gap. The value
+        # says whether the client may send the batch again.
+        self._positions: OrderedDict[int, bool] = OrderedDict()
 
-    def note_failure(self, batch: SequenceRange) -> None:
-        """Note that a batch has got a retriable error, before or after it was appended."""
-        self._remember(batch.end)
+    def note_failure(self, batch: SequenceRange, error: OttlaError) -> None:
+        """Note that a batch has got an error, before or after it was appended."""
+        self._remember(batch.end, is_retriable=error.retriable)
+
+    def follows_rejection(self, batch: SequenceRange) -> bool:
+        """Return whether the batch before this one has failed for good, so that a gap is real."""
+        return not self._positions.get(batch.start, True)
 
     def is_new_gap(self, batch: SequenceRange) -> bool:
         """Note that a batch has met a gap, and return whether it has done so for the first time."""
@@ -67,18 +73,18 @@ class FailedBatches:
         return is_new
 
     def follows_failure(self, batch: SequenceRange) -> bool:
-        """Note that a batch has arrived, and return whether the batch before it has failed.
+        """Note that a batch has arrived, and return whether the batch before it has got a retriable error.
 
         Each failure is reported once. A producer that sends this batch again without the failed one has given that one
         up, so the gap is real.
         """
         self._positions.pop(batch.end, None)
-        if batch.start not in self._positions:
+        if not self._positions.get(batch.start):
             return False
         del self._positions[batch.start]
         return True
 
-    def _remember(self, position: int) -> None:
-        self._positions[position] = None
+    def _remember(self, position: int, *, is_retriable: bool = True) -> None:
+        self._positions[position] = is_retriable
         if len(self._positions) > FAILED_MAX:
             self._positions.popitem(last=False)

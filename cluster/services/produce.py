@@ -22,7 +22,7 @@ from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, sequence_range
+from ottla.cluster.services.failed_batches import NO_CONNECTION, FailedBatches, SequenceRange, sequence_range
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.served_partitions import ServedPartitions
@@ -35,7 +35,7 @@ from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.group_commit import SyncRound
 from ottla.storage.log_append import TransactionalAppend
-from ottla.storage.producers.errors import OutOfOrderSequenceError
+from ottla.storage.producers.errors import OutOfOrderSequenceError, UnfamiliarProducerError
 from ottla.storage.producers.request_ids import FIRST_ID, has_request_id
 from ottla.storage.validated_batches import ValidatedBatches, may_take_long, takes_long, validate_batches
 
@@ -60,7 +60,7 @@ class PublishedBatches(PartitionBatches):
 
 class Produced(msgspec.Struct):
     """The outcome for one partition's batches. done: completes when the records are committed; None if there is nothing
-    to wait for. duplicate: the batches had been appended before. on_failure: called when they get a retriable error.
+    to wait for. duplicate: the batches had been appended before. on_failure: called with their error.
     The last three fields are for `SlowRequestLog`.
     """
 
@@ -73,7 +73,7 @@ class Produced(msgspec.Struct):
     name: str = ""
     done: "asyncio.Future[None] | None" = None
     duplicate: bool = False
-    on_failure: Callable[[], None] | None = None
+    on_failure: Callable[[OttlaError], None] | None = None
     began_ns: int = 0
     appended_ns: int = 0
     sync: SyncRound | None = None
@@ -81,8 +81,8 @@ class Produced(msgspec.Struct):
     def set_error(self, error: OttlaError) -> None:
         """Let the batches fail, before or after their append."""
         self.error, self.base_offset = error, -1
-        if error.retriable and self.on_failure is not None:
-            self.on_failure()
+        if self.on_failure is not None:
+            self.on_failure(error)
 
 
 def merge_rejected(results: list[Produced], refused: Mapping[int, Produced]) -> list[Produced]:
@@ -157,7 +157,10 @@ class ProduceService:
             try:
                 found = None if validate is None else await run_in_cpu_thread(validate)
             except OttlaError as error:
-                results.append(self._refused(Produced(each.topic, each.partition), error))
+                produced = Produced(each.topic, each.partition)
+                if sequences := sequence_range(connection_id, *each):
+                    produced.on_failure = partial(self._failed_batches.note_failure, sequences)
+                results.append(self._refused(produced, error))
             else:
                 results.append(self._append_to_partition(caller, each, acks, connection_id, transaction, found))
             await yield_budget.pause()
@@ -248,10 +251,8 @@ class ProduceService:
             produced.sync = self._request_flush(partition)
             if acks == ACKS_ALL:
                 produced.done = partition.committed(appended)
-        except OutOfOrderSequenceError as error:
-            # The missing batch may have failed at an earlier leader, and its retry may be on its way.
-            is_excused = sequences and partition.leader_epoch > 0 and self._failed_batches.is_new_gap(sequences)
-            return self._refused(produced, _earlier_batch_failed(partition) if is_excused else error)
+        except (OutOfOrderSequenceError, UnfamiliarProducerError) as error:
+            return self._refused(produced, self._gap_error(error, partition, sequences, transaction))
         except OttlaError as error:
             return self._refused(produced, error)
         counters = self.traffic.served(request.topic)
@@ -265,6 +266,24 @@ class ProduceService:
         produced.append_time_ms = appended.append_time_ms
         produced.log_start_offset = partition.start_offset
         return produced
+
+    def _gap_error(
+        self,
+        error: OutOfOrderSequenceError | UnfamiliarProducerError,
+        partition: Partition,
+        sequences: SequenceRange | None,
+        transaction: ProducerTransaction | None,
+    ) -> OttlaError:
+        """Return the error for a batch whose predecessor is not in the log."""
+        if sequences is None:
+            return error
+        if self._failed_batches.follows_rejection(sequences):
+            # librdkafka takes a new epoch with its abort only after this error. Otherwise the gap would stay.
+            gap = f"{partition.name}: the producer's previous batch was rejected: abort, and begin a new transaction"
+            return error if transaction is None else OutOfOrderSequenceError(gap)
+        # The missing batch may have failed at an earlier leader, and its retry may be on its way.
+        may_be_late = isinstance(error, OutOfOrderSequenceError) and partition.leader_epoch > 0
+        return _earlier_batch_failed(partition) if may_be_late and self._failed_batches.is_new_gap(sequences) else error
 
     def partition(self, caller: Caller, request: PartitionBatches) -> Partition:
         """Return the partition to append to. Raises the error for the client."""

@@ -2,6 +2,7 @@
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -25,11 +26,12 @@ from ottla.cluster.services.produce import (
     ProduceService,
     call_when_replicated,
 )
-from ottla.errors import ErrorCode
+from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.lab.loop import simulate
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
+from ottla.records.record import BatchBuilder
 from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers.errors import OutOfOrderSequenceError
@@ -37,7 +39,7 @@ from tests.callers import ANYBODY
 from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.cluster.served import Served
-from tests.storage.batches import batch, values_of
+from tests.storage.batches import NOW_MS, batch, values_of
 
 
 def handler(*partitions: Partition) -> ProduceService:
@@ -155,6 +157,33 @@ def test_a_later_leader_reports_a_gap_only_when_the_batch_after_it_is_sent_again
     leader.error_of(0)
     assert leader.error_of(2) is leader.error_of(3) is EarlierBatchFailedError
     assert leader.error_of(2) is OutOfOrderSequenceError
+
+
+@pytest.mark.parametrize("is_known", [False, True])
+@pytest.mark.parametrize("compression", [Compression.NONE, Compression.GZIP])
+def test_the_batches_after_a_rejected_one_of_a_transaction_learn_of_the_gap_at_once(
+    is_known: bool, compression: Compression
+) -> None:
+    """After a retriable error librdkafka would abort without a new epoch, and its next transaction would fail."""
+    partition = leading(alone=True)
+    partition.log.reconfigure(LogConfig(max_message_bytes=100_000, cleanup_policy="compact"))
+    service, transaction = handler(partition), Mock(adds_partitions=False, verify=AsyncMock())
+
+    def error_of(sequence: int, value: bytes = b"") -> type[OttlaError] | None:
+        builder = BatchBuilder()
+        builder.append(NOW_MS, None if value and compression else b"key", value)
+        data = builder.build(
+            producer_id=1, producer_epoch=0, base_sequence=sequence, transactional=True, compression=compression
+        )
+        (result,) = simulate(
+            service.append_records_in_steps(ANYBODY, [PartitionBatches("t", 0, data)], ACKS_ALL, 1, transaction)
+        )
+        return None if result.error is None else type(result.error)
+
+    first = int(is_known)
+    assert not is_known or error_of(0) is None
+    assert error_of(first, bytes(20_000_000 if compression else 200_000)) is not None
+    assert error_of(first + 1) is error_of(first + 2) is OutOfOrderSequenceError
 
 
 def test_a_broker_remembers_a_limited_number_of_failed_batches(monkeypatch: pytest.MonkeyPatch) -> None:
