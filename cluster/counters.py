@@ -92,6 +92,8 @@ class TransactionCounters:
 
     def __init__(self) -> None:
         self.commits = self.aborts = self.timeouts = 0
+        self.refusals = 0
+        """The requests for which a coordinator had no room."""
 
 
 class RequestDurations:

@@ -152,6 +152,7 @@ def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
         ("committed", "Committed transactions.", counts.commits),
         ("aborted", "Aborted transactions, for any reason.", counts.aborts),
         ("timed_out", "Transactions that were aborted at their timeout.", counts.timeouts),
+        ("refused", "Requests that were refused because their coordinator was full.", counts.refusals),
     ):
         yield one(f"ottla_transactions_{name}_total", MetricKind.COUNTER, meaning, value)
     yield _gauge(

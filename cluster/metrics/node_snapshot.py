@@ -37,6 +37,7 @@ class TransactionCounts(NamedTuple):
     commits: int = 0
     aborts: int = 0
     timeouts: int = 0
+    refusals: int = 0
 
 
 class BackupFacts(NamedTuple):

@@ -137,7 +137,9 @@ class NodeSurvey:
             oldest = partition.log.producer(next(iter(partition.log.open_transactions), -1))
             late += oldest is not None and oldest.last_append_ms < late_ms
         oldest_s = max(ages_ms, default=0) / 1000
-        return TransactionCounts(len(ages_ms), oldest_s, late, counters.commits, counters.aborts, counters.timeouts)
+        return TransactionCounts(
+            len(ages_ms), oldest_s, late, counters.commits, counters.aborts, counters.timeouts, counters.refusals
+        )
 
     def _controller_id(self) -> int:
         """Return the active controller, or -1 without a lease: a disconnected node may still know only the old one."""

@@ -9,11 +9,10 @@ from collections.abc import Iterable, Iterator
 from itertools import islice, takewhile
 from typing import NamedTuple
 
-from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.counters import TransactionCounters
-from ottla.cluster.transactions.errors import ProducerIdNeededError
+from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
 from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState, decode_record
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
@@ -26,6 +25,8 @@ PUBLISH_PREFIX = "__publish/"
 OWNER_BYTES_MAX = 6 << 20
 """The memory for the ids of one principal, and separately for its atomic publishes: about 10,000 of either."""
 TOTAL_BYTES_MAX = 4 * OWNER_BYTES_MAX
+RESERVE = 0.5
+"""Only known ids may exceed the limits, by this fraction, so that new ids never stop a running producer."""
 EVICTABLE_MS = 3_600_000
 """At these limits, ids that were unused for this long are deleted. At its own, a principal evicts only its own."""
 IDS_PER_STEP = 200
@@ -150,7 +151,7 @@ class TransactionCoordinator:
         return self._latest.get(transactional_id)
 
     def write(self, transactional_id: str, metadata: TransactionMetadata, now: Timestamps) -> TransactionStep:
-        """Store the next state of an id. Raises CoordinatorNotAvailableError at a limit."""
+        """Store the next state of an id. Raises CoordinatorFullError at a limit."""
         before = self.latest(transactional_id)
         records = self._make_room(transactional_id, metadata, now)
         if metadata.state is TransactionState.ONGOING and (before is None or not before.state.is_open):
@@ -209,25 +210,36 @@ class TransactionCoordinator:
         self, transactional_id: str, metadata: TransactionMetadata, now: Timestamps
     ) -> list[TransactionRecord]:
         """Return the tombstones that a larger state needs. The end of a transaction is never refused."""
-        owner = _owner(transactional_id, metadata)
-        growth = _size(transactional_id, metadata) - _size(transactional_id, self.latest(transactional_id))
-        excess = growth + max(self._owner_bytes[owner] - OWNER_BYTES_MAX, self._total_bytes - TOTAL_BYTES_MAX)
+        owner, before = _owner(transactional_id, metadata), self.latest(transactional_id)
+        growth = _size(transactional_id, metadata) - _size(transactional_id, before)
+        factor = 1 if before is None else 1 + RESERVE
+        owner_max, total_max = int(factor * OWNER_BYTES_MAX), int(factor * TOTAL_BYTES_MAX)
+        excess = growth + max(self._owner_bytes[owner] - owner_max, self._total_bytes - total_max)
         if min(growth, excess) <= 0 or metadata.state.is_prepared:
             return []
         tombstones = []
         for name, unused in takewhile(
             lambda item: now.wall_ms - item[1].update_ms >= EVICTABLE_MS, self._latest.items()
         ):
-            is_evictable = _owner(name, unused) == owner or self._owner_bytes[owner] + growth <= OWNER_BYTES_MAX
+            is_evictable = _owner(name, unused) == owner or self._owner_bytes[owner] + growth <= owner_max
             if is_evictable and name != transactional_id and not unused.state.is_open:
                 tombstones.append(TransactionRecord(name, None))
                 excess -= _size(name, unused)
                 if excess <= 0:
                     return tombstones
-        remedy = "send fewer and larger requests" if _is_publish(transactional_id) else "let producers reuse their ids"
-        raise CoordinatorNotAvailableError(
-            f"this coordinator has no room for more transactions: this principal uses {self._owner_bytes[owner]} of "
-            f"{OWNER_BYTES_MAX} bytes, and all use {self._total_bytes} of {TOTAL_BYTES_MAX}; try again, and {remedy}"
+        self._counters.refusals += 1
+        if _is_publish(transactional_id):
+            what, remedy = "another atomic publish", "send fewer and larger requests"
+        elif before is None:
+            what, remedy = (
+                "a new transactional id",
+                "let producers reuse their ids (Flink: the naming strategy POOLING)",
+            )
+        else:
+            what, remedy = "more partitions in open transactions", "use smaller transactions"
+        raise CoordinatorFullError(
+            f"this coordinator has no room for {what}: this principal uses {self._owner_bytes[owner]} of {owner_max} "
+            f"bytes, and all use {self._total_bytes} of {total_max}; try again, and {remedy}"
         )
 
     # Producer ids.

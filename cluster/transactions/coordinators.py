@@ -1,6 +1,7 @@
 """All transaction coordinators on this broker."""
 
 import asyncio
+import logging
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import Protocol, TypeVar
@@ -17,13 +18,17 @@ from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.counters import TransactionCounters
+from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.transactions.coordinator import IDS_PER_STEP, TransactionCoordinator
-from ottla.cluster.transactions.errors import ProducerIdNeededError
+from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
 from ottla.cluster.transactions.requests import ExpireIds
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.node_log import get_logger
 from ottla.storage.producers.errors import ConcurrentTransactionsError
+
+log = get_logger("transactions")
 
 AnswerT = TypeVar("AnswerT")
 TransactionShard = CoordinatorShard[TransactionCoordinator]
@@ -59,6 +64,7 @@ class TransactionCoordinators:
         self._clock = clock
         self._config = config
         self._producer_ids = producer_ids
+        self._lines = RateLimitedLogger(log, LASTING_S)
         self._changed = WeakValueDictionary[str, asyncio.Event]()
         self.runtime.on_kept.add(self._records_committed)
         self.runtime.on_loaded.add(self._loaded)
@@ -99,6 +105,9 @@ class TransactionCoordinators:
                 return await self._call_once(shard, request)
             except ProducerIdNeededError:
                 shard.machine.supply_producer_id(await self._new_producer_id())
+            except CoordinatorFullError as error:
+                self._lines.write(logging.WARNING, "transaction coordinator is full", id=request.key, error=str(error))
+                raise
             except (ConcurrentTransactionsError, CoordinatorLoadInProgressError) as error:
                 if not waits or asyncio.get_running_loop().time() >= deadline_s:
                     raise

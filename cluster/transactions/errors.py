@@ -1,6 +1,6 @@
 """Errors of transaction coordinators, with Kafka's error codes."""
 
-from ottla.cluster.coordination.errors import CoordinatorError
+from ottla.cluster.coordination.errors import CoordinatorError, CoordinatorNotAvailableError
 from ottla.errors import ErrorCode
 
 
@@ -39,3 +39,7 @@ class ProducerIdNeededError(CoordinatorError):
 
     code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     retriable = True
+
+
+class CoordinatorFullError(CoordinatorNotAvailableError):
+    """The coordinator has no memory for another transactional id, or for more partitions in transactions."""

@@ -119,6 +119,12 @@ groups:
         annotations:
           summary: "Partitions on {{ $labels.instance }} have a transaction that does not time out: `ottla transactions find-hanging` names them"
 
+      - alert: OttlaTransactionalIdsRunOut
+        expr: increase(ottla_transactions_refused_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "A transaction coordinator on {{ $labels.instance }} is full and refuses new ids: `ottla transactions list` shows who has taken them"
+
       - alert: OttlaHandlersFail
         expr: max_over_time(ottla_consumergroup_outage[2m]) > 0
         for: 1m

@@ -64,6 +64,7 @@ tests:
       - {series: 'ottla_consumergroup_retries{consumergroup="g"}', values: "5x30"}
       - {series: 'ottla_transactions_oldest_age_seconds{instance="a"}', values: "0+60x30"}
       - {series: 'kafka_server_replicamanager_partitionswithlatetransactionscount{instance="a"}', values: "1x30"}
+      - {series: 'ottla_transactions_refused_total{instance="a"}', values: "0+1x30"}
       - {series: 'ottla_app_records_given_up_total{group="g",handler="h"}', values: "3x20 4x10"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="0.5"}', values: "0x30"}
       - {series: 'ottla_event_loop_delay_seconds_bucket{instance="a",le="1"}', values: "0+60x30"}
@@ -102,6 +103,7 @@ tests:
           - {labels: '{alertname="OttlaRetriesWait"}', value: 1}
           - {labels: '{alertname="OttlaTransactionIsOld"}', value: 1}
           - {labels: '{alertname="OttlaTransactionHangs"}', value: 1}
+          - {labels: '{alertname="OttlaTransactionalIdsRunOut"}', value: 1}
           - {labels: '{alertname="OttlaDeadLetters"}', value: 1}
           - {labels: '{alertname="OttlaBackupIsOld"}', value: 1}
           - {labels: '{alertname="OttlaObjectStoreFails"}', value: 1}

@@ -165,9 +165,21 @@ def test_only_unused_ids_without_a_transaction_expire_or_are_evicted(monkeypatch
 
 
 def test_partitions_are_bounded_and_the_largest_state_fits_into_a_batch(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(coordinator, "TOTAL_BYTES_MAX", 2 << 20)
+    monkeypatch.setattr(coordinator, "TOTAL_BYTES_MAX", 1600 << 10)
     shard = Shard()
     assert begin(shard, "a", TRANSACTION_PARTITIONS_MAX + 1) == ErrorCode.TRANSACTION_ABORTABLE
     begin(shard, "b", TRANSACTION_PARTITIONS_MAX)
     assert 500_000 < len(shard.log[-1].encoded()[1] or b"") < 0.9 * LogConfig().max_message_bytes
     assert begin(shard, "c", TRANSACTION_PARTITIONS_MAX) == ErrorCode.COORDINATOR_NOT_AVAILABLE
+
+
+def test_new_ids_are_refused_at_the_limit_while_known_ones_still_commit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(coordinator, "OWNER_BYTES_MAX", 20_000)
+    shard = Shard()
+    running = shard.call(InitProducer("payments", TIMEOUT_MS))
+    answers = [shard.call(InitProducer(f"sink-{checkpoint}", TIMEOUT_MS)) for checkpoint in range(50)]
+    refusals = answers.count(ErrorCode.COORDINATOR_NOT_AVAILABLE)
+    assert shard.machine._counters.refusals == refusals > 0
+    shard.call(AddPartitions("payments", running, tuple(("t", index) for index in range(20))))
+    assert shard.call(EndTransaction("payments", running, True, False)) == running
+    assert len(shard.machine.committed) == 51 - refusals

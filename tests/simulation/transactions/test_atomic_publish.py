@@ -123,7 +123,7 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
     async with transaction_cluster() as cluster:
         for name in "ab":
             await publish(cluster, request_of(name))
-        with pytest.raises(OttlaError, match="no room for more transactions"):
+        with pytest.raises(OttlaError, match="no room for another atomic publish"):
             await publish(cluster, request_of("c"))
         await publish(cluster, request_of("a"), principal="User:b")
         ids = cluster.coordinator.transaction_coordinators.runtime.shard("").machine.committed
