@@ -1,8 +1,9 @@
-"""Keeps recently fenced brokers in the metadata sent to Kafka clients.
+"""Keeps recently fenced brokers in the metadata sent to librdkafka.
 
 librdkafka drops a broker that is no longer listed, together with what it knows of that broker's partitions, and then
 takes a second to find their new leader, although the same answer names it. It does not do so while the broker is
-listed.
+listed. Other clients must not get such a broker: Java's admin client keeps sending to a cached leader as long as it is
+listed (KAFKA-20673).
 """
 
 from ottla.clock import Clock

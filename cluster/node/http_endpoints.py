@@ -22,6 +22,7 @@ from ottla.cluster.node.node_console import NodeConsole
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.node.node_survey import NodeSurvey
 from ottla.cluster.node.platform import HostMember
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -41,7 +42,11 @@ class HttpEndpoints:
         """Bind the HTTP listeners. Raises ListenerError."""
         security = node_security.listeners
         self.counters = NodeCounters()
-        self.listeners = [HttpListener(each, security[each.name]) for each in endpoints if each.is_http]
+        self.listeners = [
+            HttpListener(each, security[each.name], SendBudget.of(config.for_listener(each.name)))
+            for each in endpoints
+            if each.is_http
+        ]
         self._config = config
         self._logins = HttpLogins(security)
         self._hides_reasons = bool(config.authorizer_class_name) or any(it.requires_login for it in security.values())

@@ -45,6 +45,7 @@ from ottla.cluster.peers.standby_channels import keep_standby_channels
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.client_quotas import ClientQuotaService
 from ottla.cluster.services.log_dirs import LogDirService
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.data_directory import is_outside_volume
 from ottla.cluster.settings.endpoints import (
@@ -331,11 +332,11 @@ def grpc_services(
     broker: Broker, listener: str, requests: RequestDurations, log_dir: LogDirService, memory: RequestMemory
 ) -> tuple[GrpcLog, GrpcAdmin, GrpcGroups, GrpcMessaging]:
     """Create the gRPC services of a broker for one listener, behind their guards."""
-    errors = PartitionErrors(broker.metadata, listener)
+    errors, unsent = PartitionErrors(broker.metadata, listener), SendBudget.of(broker.config.for_listener(listener))
     log_service = GrpcLog(
         listener,
         GrpcProduce(broker.produce, broker.transactions, errors, broker.clock, requests, memory),
-        GrpcFetch(broker.fetch, errors, memory_share(broker.config)),
+        GrpcFetch(broker.fetch, errors, unsent, memory_share(broker.config)),
         broker.offsets,
         broker.producer_ids,
         broker.transactions,
@@ -366,8 +367,10 @@ def grpc_services(
             broker.authorizer,
             broker.environment.counters.traffic,
             memory_share(broker.config),
+            unsent,
         ),
         broker.lease,
+        unsent,
     )
     guards = listener, broker.authorizer, broker.quotas
     return guarded(log_service, *guards), guarded(admin, *guards), guarded(groups, *guards), guarded(messaging, *guards)

@@ -1,9 +1,12 @@
 """Fetch: reads committed records or waits for them. All listeners call it."""
 
 import asyncio
+import sys
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from enum import Enum
 from functools import partial
+from itertools import compress, count
 from typing import NamedTuple
 
 from ottla.cluster.counters import TrafficCounters
@@ -13,11 +16,14 @@ from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.read_replica import nearest_replica
 from ottla.cluster.replication.uploaded_end import require_known_gaps
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.changed_partitions import ChangedPartitions
 from ottla.cluster.services.remote_tier import DownloadPendingError, RemoteTier
+from ottla.cluster.services.send_budget import SMALL_BYTES, Reservation
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.errors import OttlaError
 from ottla.object_store.store import ObjectStoreError
-from ottla.records.stream import end_offset
+from ottla.records.batch import iter_headers
+from ottla.records.stream import end_offset, without_empty_batches
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
 from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import NotCachedError
@@ -31,6 +37,8 @@ DOWNLOAD_WAIT_S = 0.5
 """A fetch of remote records waits this much longer for the first ones (Kafka's `remote.fetch.max.wait.ms`)."""
 FILTERED_BATCHES_MAX = 500
 """A read from which aborted batches are removed ends after this many batches, which take a millisecond."""
+SKIP_BYTES = 32 << 10
+"""One step of the search for the next batch with records reads this much: 500 empty batches."""
 
 
 class FetchPosition(NamedTuple):
@@ -65,6 +73,9 @@ class FetchClient(NamedTuple):
     any_replica: bool = False
     near: Callable[[int], bool] | None = None
     isolation: Isolation = Isolation.READ_COMMITTED
+    skips_empty_batches: bool = False
+    """For `fetch`: the reader gets a batch without records only if none with records follows. Compaction and restores
+    leave such batches. kafkajs cannot get past them, and kafka-go goes back to earlier records."""
 
 
 FROM_LEADER = FetchClient()
@@ -182,14 +193,21 @@ class FetchService:
         min_bytes: int,
         max_bytes: int,
         reader: FetchClient = FROM_LEADER,
+        reservation: Reservation | None = None,
         counted: bool = True,
     ) -> list[Fetched]:
         """Read all partitions and wait up to `max_wait_s` for `min_bytes`, and for leader epochs that the reader knows
         and this node does not. Another error, a lost leader or a preferred replica ends the wait.
 
-        counted: False if the client may get less than was read; the caller then calls `answered`.
+        reservation: limits the records, and gets their size. counted: False if the client may get less than was read;
+        the caller then calls `answered`.
         """
-        under_way = _PartialFetch(self, caller, requests, max_bytes, reader)
+        if reservation is not None and not reservation.room_bytes:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max_wait_s):
+                    await reservation.wait_for_room()
+            max_wait_s = 0
+        under_way = _PartialFetch(self, caller, requests, max_bytes, reader, reservation)
         await under_way.read_all(range(len(requests)))
         if max_wait_s > 0 and not under_way.is_over(min_bytes):
             await self._wait(under_way, requests, max_wait_s, min_bytes)
@@ -213,12 +231,14 @@ class FetchService:
     async def _wait(
         self, under_way: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
     ) -> None:
-        moved = _ChangedPartitions(max_wait_s)
+        moved = ChangedPartitions(max_wait_s)
         watching: list[tuple[Partition, Callable[[], None]]] = []
         try:
             await self._watch(requests, under_way, moved, watching)
             while not (moved.too_late or under_way.is_over(min_bytes)):
+                under_way.drop_records()
                 await under_way.read_all(await moved.take_changed())
+            await under_way.read_dropped_records()
         finally:
             moved.end()
             for partition, wake in watching:
@@ -241,7 +261,7 @@ class FetchService:
         self,
         requests: Sequence[FetchPosition],
         under_way: "_PartialFetch",
-        moved: "_ChangedPartitions",
+        moved: "ChangedPartitions",
         watching: "list[tuple[Partition, Callable[[], None]]]",
     ) -> None:
         """Register callbacks for the commits of the partitions."""
@@ -279,13 +299,19 @@ class _PartialFetch:
         requests: Sequence[FetchPosition],
         max_bytes: int,
         reader: FetchClient,
+        reservation: Reservation | None,
     ) -> None:
         self.results = [Fetched(each.topic, each.partition, None) for each in requests]
         self._handler = handler
         self._caller = caller
-        self._requests = requests
+        self._requests = list(requests)
+        """Their offsets advance beyond skipped batches."""
         self._max_bytes = max_bytes
         self._reader = reader
+        self._reservation = reservation
+        self._sizes = [0] * len(requests)
+        """The bytes that were found in each partition. They still count when the records were dropped."""
+        self._dropped: dict[int, None] = {}
         self._found_bytes = self._disk_bytes = self._disk_reads = 0
 
     def partition(self, request: FetchPosition) -> Partition:
@@ -294,26 +320,89 @@ class _PartialFetch:
 
     def read_partition(self, index: int, max_bytes: int, reads: DiskReads) -> None:
         """Read one partition, for the first time or again."""
-        others = self._found_bytes - len(self.results[index].batches)
+        others, room_bytes = self._found_bytes - self._sizes[index], self._room_bytes()
         # Return at least one batch in all: a batch above the limit must not block its reader forever.
         result = self._handler.read(
             self._caller,
             self._requests[index],
-            max(0, min(max_bytes, self._max_bytes - others)),
-            min_one_batch=not others,
+            max(0, min(max_bytes, self._max_bytes - others, room_bytes - others)),
+            min_one_batch=not others and room_bytes > 0,
             reader=self._reader,
             reads=reads,
         )
+        self._set_result(index, result, len(result.batches))
+
+    def _room_bytes(self) -> int:
+        return sys.maxsize if self._reservation is None else self._reservation.room_bytes
+
+    def _set_result(self, index: int, result: Fetched, size: int) -> None:
         self.results[index] = result
-        self._found_bytes = others + len(result.batches)
+        self._dropped.pop(index, None)
+        if size != self._sizes[index]:
+            self._found_bytes += size - self._sizes[index]
+            self._sizes[index] = size
+            if self._reservation is not None:
+                self._reservation.resize(self._found_bytes)
+
+    def drop_records(self) -> None:
+        """Free the records before a wait, unless they are few. A client can make a fetch wait for a minute."""
+        if self._found_bytes > SMALL_BYTES:
+            for index in compress(count(), self._sizes):
+                self.results[index] = self.results[index]._replace(batches=EMPTY)
+                self._dropped[index] = None
+            if self._reservation is not None:
+                self._reservation.resize(0)
+
+    async def read_dropped_records(self) -> None:
+        """Read again what `drop_records` has freed."""
+        indexes = sorted(self._dropped)
+        for index in indexes:
+            self._set_result(index, self.results[index], 0)
+        await self.read_all(indexes)
 
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
         for number, index in enumerate(indexes, 1):
             if not self._read_from_cache(index):
                 await self._read_from_disk(index)
+            while self._reader.skips_empty_batches and self._sizes[index] and not self._remove_empty_batches(index):
+                await self._advance_to_records(index)
+                if not self._read_from_cache(index):
+                    await self._read_from_disk(index)
             if number % A_ROUND == 0:
                 await asyncio.sleep(0)
+
+    def _remove_empty_batches(self, index: int) -> bool:
+        """Remove the empty batches of a result. Returns False if it has no others, but the partition may have."""
+        result = self.results[index]
+        batches = without_empty_batches(result.batches)
+        if batches is result.batches:
+            return True
+        if len(batches):
+            self._set_result(index, result._replace(batches=batches, next_offset=end_offset(batches)), len(batches))
+            return True
+        if result.next_offset < self._end_offset(result):
+            return False
+        # The last one takes the reader to the end. It ends no wait, so a reader that cannot use it does not spin.
+        last = max(position for position, _ in iter_headers(result.batches))
+        self._set_result(index, result._replace(batches=result.batches[last:]), 0)
+        return True
+
+    async def _advance_to_records(self, index: int) -> None:
+        """Move a request to the next batch with records, to the last batch, or to where a read fails."""
+        request = self._requests[index]._replace(offset=self.results[index].next_offset, max_bytes=SKIP_BYTES)
+        while True:
+            await asyncio.sleep(0)
+            read = partial(self._handler.read, self._caller, request, SKIP_BYTES, reader=self._reader)
+            result = await read_without_blocking(read)
+            headers = (header for _, header in iter_headers(result.batches))
+            end = self._end_offset(result)
+            first = next((header for header in headers if header.records_count or header.next_offset >= end), None)
+            if first is not None or not len(result.batches):
+                offset = request.offset if first is None else first.base_offset
+                self._requests[index] = self._requests[index]._replace(offset=max(offset, request.offset))
+                return
+            request = request._replace(offset=result.next_offset)
 
     def _read_from_cache(self, index: int) -> bool:
         try:
@@ -341,52 +430,20 @@ class _PartialFetch:
 
     def is_over(self, min_bytes: int) -> bool:
         """Whether there is enough data, or a result that the client must get now."""
+        # Waiting for more than the limits allow would always time out.
+        min_bytes = min(min_bytes, self._max_bytes, self._room_bytes())
         if self._found_bytes >= min_bytes or self._disk_reads > 0 or any(result.urgent for result in self.results):
             return True
-        return self._found_bytes > 0 and sum(map(self._available_bytes, self._requests, self.results)) >= min_bytes
+        return self._found_bytes > 0 and sum(map(self._available_bytes, range(len(self.results)))) >= min_bytes
 
-    def _available_bytes(self, request: FetchPosition, result: Fetched) -> int:
+    def _available_bytes(self, index: int) -> int:
         """A read that has left records behind counts as full, as in Kafka: it would not grow by waiting."""
+        result = self.results[index]
+        return self._requests[index].max_bytes if result.next_offset < self._end_offset(result) else self._sizes[index]
+
+    def _end_offset(self, result: Fetched) -> int:
         is_uncommitted = self._reader.isolation is Isolation.READ_UNCOMMITTED
-        end = result.high_watermark if is_uncommitted else result.last_stable_offset
-        return request.max_bytes if result.next_offset < end else len(result.batches)
-
-
-class _ChangedPartitions:
-    """Collects the partitions that have changed since they were read, until a timeout."""
-
-    __slots__ = ("_indexes", "_timer", "_wakeup", "too_late")
-
-    def __init__(self, max_wait_s: float) -> None:
-        self._indexes: dict[int, None] = {}
-        self._wakeup: asyncio.Future[None] | None = None
-        self._timer = asyncio.get_running_loop().call_later(max_wait_s, self._time_is_up)
-        self.too_late = False
-
-    def note(self, index: int) -> None:
-        """Note that a partition has changed."""
-        self._indexes[index] = None
-        self._wake()
-
-    async def take_changed(self) -> Iterable[int]:
-        """Wait for changes and return the partitions; none after the timeout."""
-        if not self._indexes and not self.too_late:
-            self._wakeup = asyncio.get_running_loop().create_future()
-            await self._wakeup
-        taken, self._indexes = self._indexes, {}
-        return taken
-
-    def end(self) -> None:
-        """Stop the timer."""
-        self._timer.cancel()
-
-    def _time_is_up(self) -> None:
-        self.too_late = True
-        self._wake()
-
-    def _wake(self) -> None:
-        if self._wakeup is not None and not self._wakeup.done():
-            self._wakeup.set_result(None)
+        return result.high_watermark if is_uncommitted else result.last_stable_offset
 
 
 def _preferred_replica(partition: Partition, request: FetchPosition, near: Callable[[int], bool]) -> Fetched | None:

@@ -34,6 +34,14 @@ def memory_share(config: NodeConfig) -> int | None:
     return limit and limit // config.nodes_on_host
 
 
+def listener_share(limit_bytes: int, memory: int | None) -> int:
+    """Return a listener's limit for requests or for responses, reduced to a sixteenth of the node's `memory`.
+
+    The node itself (100 MB), other listeners, and records on their way to followers and to disk need memory, too.
+    """
+    return min(limit_bytes, max(2 << 20, memory // 16)) if memory else limit_bytes
+
+
 def core_limit(own: Path = OWN, root: Path = ROOT) -> float:
     """Return how many cores this process can use, by its affinity and its quotas."""
     cores: float = len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1

@@ -220,8 +220,8 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
         int,
         Meta(
             ge=1 << 20,
-            description="Maximum memory for responses that Kafka clients have not read yet, over "
-            "all connections of a listener. Beyond it, a fetch returns one batch. Capped at a sixteenth of a "
+            description="Maximum memory for responses with records that clients have not read yet, on each "
+            "listener. Beyond it, each connection gets one small response at a time. Capped at a sixteenth of a "
             "container's memory limit.",
         ),
     ] = 256 << 20

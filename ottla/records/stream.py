@@ -11,6 +11,7 @@ from ottla.records.record import UNREADABLE, Record, decode_batch
 
 # Base offset, batch length and last offset delta. The fields between the last two are skipped.
 _SPAN = struct.Struct(">qi4x1x4x2xi")
+_LENGTH_AND_COUNT = struct.Struct(">8xi45xi")
 _LENGTH_OVERHEAD = 12
 
 
@@ -52,3 +53,16 @@ def decode_batches(batches: Buffer, *, max_bytes: int = MAX_DECOMPRESSED_BYTES) 
             yield from decode_batch(batches, position, max_bytes=max_bytes)
         except UNREADABLE as error:
             raise UnreadableBatchError(str(error), header) from error
+
+
+def without_empty_batches(batches: memoryview) -> memoryview:
+    """Return the batches that have records: the same object if all have."""
+    parts, start, position, size = [], 0, 0, len(batches)
+    while position < size:
+        length, count = _LENGTH_AND_COUNT.unpack_from(batches, position)
+        end = position + length + _LENGTH_OVERHEAD
+        if not count:
+            parts.append(batches[start:position])
+            start = end
+        position = end
+    return memoryview(b"".join((*parts, batches[start:]))) if parts else batches

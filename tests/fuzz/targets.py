@@ -28,7 +28,6 @@ from ottla.cluster.groups.records.group_record import (
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
-from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, api
@@ -36,6 +35,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.formats import UnknownFormatError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey

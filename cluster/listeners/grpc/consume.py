@@ -23,6 +23,7 @@ from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_re
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
@@ -72,12 +73,14 @@ class GrpcConsume:
         authorizer: Authorizer,
         traffic: TrafficCounters,
         memory: int | None = None,
+        unsent: SendBudget | None = None,
     ) -> None:
         """memory: bytes that the process may use, None for no limit."""
         self._consumers = consumers
         self._admin = admin
         self._authorizer = authorizer
         self._traffic = traffic
+        self._unsent = unsent or SendBudget()
         self._streams = StreamLimiter(memory)
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
         self._ends = RoundLimiter()
@@ -95,7 +98,7 @@ class GrpcConsume:
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
-                    failure = await session.send()
+                    failure = await session.send(self._unsent.reserve(caller.principal, context.peer()))
                     reading.cancel()
             finally:
                 # Records in flight become available to other consumers at once.
@@ -207,11 +210,12 @@ class _ConsumeSession:
         if message.drain:
             consumer.drain()
 
-    async def send(self) -> OttlaError | None:
+    async def send(self, reservation: Reservation) -> OttlaError | None:
         """Send responses, with keepalives in between. Returns the error that ends the call, if any."""
         # This never ends during a write: gRPC would report the end of the call as a bug.
         consumer, state = self._consumer, self._consumer.state
         while state.error is None and not state.has_ended:
+            await reservation.wait_for_room()
             consumer.changed.clear()
             try:
                 consumer.check_rights()
@@ -219,7 +223,9 @@ class _ConsumeSession:
                 return error
             response = self._response()
             if response is not None or self._keepalive_due:
-                await self._context.write(response or pb.ConsumeResponse())
+                with reservation:
+                    reservation.resize(0 if response is None else response.ByteSize())
+                    await self._context.write(response or pb.ConsumeResponse())
                 self._sent_s, self._keepalive_due = self._now_s(), False
             elif state.ends_when_settled and consumer.is_settled:
                 return None if state.phase == "draining" else state.deferred_error

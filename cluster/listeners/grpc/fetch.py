@@ -8,6 +8,7 @@ from ottla.cluster.listeners.grpc.plain_records import PlainRecords, ResponseBud
 from ottla.cluster.listeners.grpc.stream_limiter import StreamLimiter
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService, Isolation
+from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import log_pb2 as pb
 
@@ -34,8 +35,11 @@ class GrpcFetch:
     memory: bytes that the process may use, None for no limit. Each response temporarily exists in two to three copies.
     """
 
-    def __init__(self, handler: FetchService, errors: PartitionErrors, memory: int | None = None) -> None:
+    def __init__(
+        self, handler: FetchService, errors: PartitionErrors, unsent: SendBudget, memory: int | None = None
+    ) -> None:
         self.handler = handler
+        self.unsent = unsent
         self.max_response_bytes = MAX_RESPONSE_BYTES
         if memory is not None:
             self.max_response_bytes = min(MAX_RESPONSE_BYTES, memory // 128)
@@ -44,9 +48,11 @@ class GrpcFetch:
         self.stream_limiter = StreamLimiter(memory)
         """Limits the number of StreamFetch calls."""
 
-    async def one(self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None) -> pb.FetchResponse:
+    async def one(
+        self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None, reservation: Reservation
+    ) -> pb.FetchResponse:
         """Read once, waiting for `min_bytes` up to `max_wait_ms` and the call's deadline. Raises InvalidRequestError,
-        RecordExceedsFetchLimitError.
+        RecordExceedsFetchLimitError, UnreadResponsesError.
         """
         check_form(request.form)
         for name in ("max_wait_ms", "min_bytes", "max_bytes"):
@@ -62,15 +68,21 @@ class GrpcFetch:
             max_wait_s=wait_s,
             min_bytes=max(request.min_bytes, 1),
             max_bytes=room,
+            reservation=reservation,
             counted=False,
             reader=FetchClient(isolation=isolation_of(request.isolation_level)),
         )
+        if any(len(result.batches) for result in results):
+            # Plain records may be much larger than their batches.
+            room = min(room, reservation.room_bytes)
+            reservation.resize_or_refuse(room)
         response = pb.FetchResponse()
         answer = FetchAnswer(request.form, room, max(request.max_bytes, DEFAULT_MESSAGE_BYTES))
         yield_budget = YieldBudget()
         for each, result in zip(asked, results, strict=True):
             await yield_budget.pause()
             await self.put(response.partitions.add(), each, result, answer)
+        reservation.resize(answer.spent)
         return response
 
     async def put(

@@ -67,7 +67,9 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
 
     async def Fetch(self, request: pb.FetchRequest, context: Context) -> pb.FetchResponse:
         """Read records with one long poll."""
-        return await or_abort(self._fetch.one(self._caller(context), request, context.time_remaining()), context)
+        caller = self._caller(context)
+        reservation = self._fetch.unsent.reserve(caller.principal, context.peer()).release_after_task()
+        return await or_abort(self._fetch.one(caller, request, context.time_remaining(), reservation), context)
 
     async def StreamFetch(self, _requests: object, context: Context) -> None:  # type: ignore[override]
         """Send the records of subscribed partitions continuously."""

@@ -16,6 +16,7 @@ from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.messaging.consumers.consumer_registry import NotServingError
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
+from ottla.cluster.services.send_budget import SendBudget, UnreadResponsesError
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc
 
@@ -33,7 +34,9 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         pull: GrpcPull,
         consume: GrpcConsume,
         lease: BrokerLease,
+        unsent: SendBudget,
     ) -> None:
+        self._unsent = unsent
         self._lease = lease
         self._listener = listener
         self._publish = publish
@@ -73,6 +76,12 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         caller = caller_of(context, self._listener)
         answer = self._pull.pull(caller, request, context.time_remaining())
         response = await self._calls.serve(or_abort(answer, context), context)
+        if response.records:
+            reservation = self._unsent.reserve(caller.principal, context.peer()).release_after_task()
+            self._pull.trim(caller, request, response, reservation.room_bytes)
+            if not response.records:
+                await abort(context, UnreadResponsesError())
+            reservation.resize(response.ByteSize())
 
         def sent(call: asyncio.Task[Any]) -> None:
             if call.cancelled() or call.exception() is not None:

@@ -1,5 +1,7 @@
 """Pull and Acknowledge: unary calls for clients that do not join the group."""
 
+from itertools import accumulate
+
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
 from ottla.cluster.listeners.grpc.received import count_delivered, put
@@ -89,6 +91,15 @@ class GrpcPull:
         if response.records:
             ack_ids = [each.ack_id for each in response.records]
             self._pulls.return_unprocessed(ReturnRecords(caller, request.group, "", ack_ids))
+
+    def trim(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse, max_bytes: int) -> None:
+        """Take back the records that begin beyond `max_bytes` in a response."""
+        if response.ByteSize() > max_bytes:
+            starts = accumulate((record.ByteSize() for record in response.records), initial=0)
+            count = sum(start < max_bytes for start in starts)
+            ack_ids = [record.ack_id for record in response.records[count:]]
+            self._pulls.return_unprocessed(ReturnRecords(caller, request.group, "", ack_ids))
+            del response.records[count:]
 
     async def acknowledge(
         self, caller: Caller, request: pb.AcknowledgeRequest, time_left_s: float | None

@@ -71,6 +71,7 @@ class _FetchStream:
     def __init__(self, fetch: GrpcFetch, caller: Caller, context: Context) -> None:
         self._fetch = fetch
         self._context = context
+        self._reservation = fetch.unsent.reserve(caller.principal, context.peer())
         self._credit = 0
         self._no_more_credit = False
         self._form: pb.RecordForm.ValueType = pb.RECORD_FORM_UNSPECIFIED
@@ -167,16 +168,25 @@ class _FetchStream:
                 return
             if self._may_send:
                 try:
-                    response = await self._next_response()
+                    await self._send_records()
                 except RecordExceedsFetchLimitError as error:
                     self.refusal = error
                     return
-                if response.partitions:
-                    await self._write(response)
             elif self._quiet_s >= KEEPALIVE_S:
                 await self._write(pb.StreamFetchResponse())
             if self._is_over or self._may_send:
                 self._ask()
+
+    async def _send_records(self) -> None:
+        await self._reservation.wait_for_room()
+        with self._reservation as reservation:
+            max_bytes = min(self._max_bytes, reservation.room_bytes)
+            # The reads may wait for the disk, while other streams begin theirs.
+            reservation.resize(max_bytes)
+            response = await self._next_response(max_bytes)
+            reservation.resize(response.credit_spent_bytes)
+            if response.partitions:
+                await self._write(response)
 
     async def _write(self, response: pb.StreamFetchResponse) -> None:
         await self._context.write(response)
@@ -199,17 +209,17 @@ class _FetchStream:
             left_s = KEEPALIVE_S
         self._reminder = self._loop.call_later(left_s, self._check_idle)
 
-    async def _next_response(self) -> pb.StreamFetchResponse:
+    async def _next_response(self, max_bytes: int) -> pb.StreamFetchResponse:
         """Return the next response. It contains each partition at most once: a second read would return a whole batch
         where only part of one fits.
         """
         response, deadline_s = pb.StreamFetchResponse(), self._loop.time() + KEEPALIVE_S / 2
-        answer = FetchAnswer(self._form, min(self._max_bytes, self._credit), self._record_bytes)
+        answer = FetchAnswer(self._form, min(max_bytes, self._credit), self._record_bytes)
         for _ in range(min(self._subscriptions.ready, PARTITIONS_MAX)):
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            update = await self._subscriptions.take_update(self._max_bytes - answer.spent, self._reader)
+            update = await self._subscriptions.take_update(max_bytes - answer.spent, self._reader)
             if update is None:
                 continue
             message = response.partitions.add()

@@ -7,12 +7,14 @@ from http import HTTPStatus
 import h11
 
 from ottla.cluster.listeners.http.body_budget import BodyBudget
+from ottla.cluster.listeners.http.connect_errors import refused
 from ottla.cluster.listeners.http.peer import READ_BYTES, HttpPeer, HttpPeerError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpRouter, refusal
 from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
+from ottla.cluster.services.send_budget import Reservation, SendBudget, UnreadResponsesError
 from ottla.node_log import get_logger
 
 log = get_logger("http")
@@ -36,12 +38,14 @@ class HttpConnection:
         site: HttpRouter,
         listener: str,
         budget: BodyBudget,
+        unsent: SendBudget,
     ) -> None:
-        """listener: the listener's name. budget: limits the bodies of all connections."""
+        """listener: the listener's name. budget, unsent: limit the requests and responses of all connections."""
         self._reader = reader
         self._writer = writer
         self._site = site
         self._budget = budget
+        self._unsent = unsent
         host = (writer.get_extra_info("peername") or ("",))[0]
         self.address = limited_address(host)
         self._caller = Caller(certified_principal(writer.transport), host, "", listener)
@@ -80,7 +84,9 @@ class HttpConnection:
                 # If the handler did not read the whole body, the connection ends with the response.
                 last = not self._is_whole()
                 if answer is not None:
-                    await self._send(answer, last=last, head_only=request.method == "HEAD")
+                    with self._unsent.reserve(sender.caller.principal, self) as reservation:
+                        answer = _within_budget(answer, reservation)
+                        await self._send(answer, last=last, head_only=request.method == "HEAD")
             except HttpPeerError as error:
                 await self._refuse(400, str(error))
                 return
@@ -158,3 +164,15 @@ class HttpConnection:
             async with asyncio.timeout(LAST_BYTES_S):
                 while await self._reader.read(READ_BYTES):
                     pass
+
+
+def _within_budget(answer: HttpResponse, reservation: Reservation) -> HttpResponse:
+    """Count a response with records, or take them back and return a refusal."""
+    if answer.undelivered is not None:
+        try:
+            reservation.resize_or_refuse(sum(map(len, answer.body)))
+        except UnreadResponsesError as error:
+            answer.undelivered()
+            response = refused(error)
+            return response._replace(headers=(*answer.headers, *response.headers))
+    return answer

@@ -8,6 +8,7 @@ from ottla.cluster.listeners.http.body_budget import BodyBudget
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import ListeningPort
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 
@@ -25,13 +26,16 @@ BUFFER_BYTES = 16 << 10
 class HttpListener:
     """One HTTP listener. The constructor binds its port; connections are refused until `run_listener`."""
 
-    def __init__(self, endpoint: Endpoint, security: ListenerSecurity | None = None) -> None:
+    def __init__(
+        self, endpoint: Endpoint, security: ListenerSecurity | None = None, unsent: SendBudget | None = None
+    ) -> None:
         """Bind the port. Raises ListenerError."""
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
         self._listening = ListeningPort(endpoint, self.security)
         self.port = self._listening.number
         self._budget = BodyBudget()
+        self._unsent = unsent or SendBudget()
         self._exchanges: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()
         """Set when the listener accepts connections."""
@@ -44,7 +48,7 @@ class HttpListener:
         async with asyncio.TaskGroup() as tasks:
 
             def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-                exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget)
+                exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget, self._unsent)
                 tasks.create_task(self._serve(exchange, writer))
 
             await self._listening.start_accepting(

@@ -1,8 +1,5 @@
-"""Limits the memory of all connections together: for requests that are still being received, and for responses that
-clients have not read yet.
-"""
+"""Limits the memory of all connections together for requests that are still being received."""
 
-from collections.abc import Hashable
 from typing import Protocol
 
 
@@ -63,27 +60,3 @@ class ReceiveBudget:
         starved, self._starved = self._starved, {}
         for receiver in starved:
             receiver.resume_reading()
-
-
-class SendBudget:
-    """Limits the memory of unsent responses.
-
-    A client that fetches a lot and reads slowly accumulates responses here. When the limit is reached, each fetch gets
-    only the minimum: one batch.
-    """
-
-    def __init__(self, limit_bytes: int) -> None:
-        self._limit_bytes = limit_bytes
-        self._held: dict[Hashable, int] = {}
-        self._held_bytes = 0
-
-    @property
-    def room_bytes(self) -> int:
-        """Return how many bytes the next response may have."""
-        return max(0, self._limit_bytes - self._held_bytes)
-
-    def update(self, connection: Hashable, held_bytes: int) -> None:
-        """Set how many bytes are waiting to be sent over a connection."""
-        self._held_bytes += held_bytes - self._held.pop(connection, 0)
-        if held_bytes:
-            self._held[connection] = held_bytes

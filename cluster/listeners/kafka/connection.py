@@ -14,16 +14,18 @@ from typing import Any, ClassVar, Final, Literal, Protocol, cast
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
+from ottla.cluster.listeners.kafka.budget import ReceiveBudget
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace, is_librdkafka
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, IdlePollWait
 from ottla.cluster.listeners.kafka.lost_cluster import closes_after_metadata, closes_at_find_coordinator
 from ottla.cluster.listeners.kafka.protocol_error_log import ProtocolErrorLog
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.responders import RequestResponder
+from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.services.failed_batches import new_connection_id
+from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.node_log import get_logger
 from ottla.records.buffer import Buffer
@@ -46,7 +48,7 @@ WRITE_HIGH_WATER = 256 << 10
 WAITING = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP)
 NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {int(ApiKey.FETCH): "FetchConsumer"}
 """The names of requests in metrics."""
-LEAVE_GROUP = ApiKey.LEAVE_GROUP.to_bytes(2)
+LEAVE_GROUP, FETCH = ApiKey.LEAVE_GROUP.to_bytes(2), ApiKey.FETCH.to_bytes(2)
 
 
 class ListenerContext(Protocol):
@@ -80,29 +82,6 @@ class ListenerContext(Protocol):
         ...
 
 
-class OrderedResponseSlot:
-    """Holds a response until all earlier ones on the connection are sent."""
-
-    __slots__ = ("_began_ns", "_connection", "api_key", "pieces")
-
-    def __init__(self, connection: "KafkaConnection", api_key: int) -> None:
-        self._connection = connection
-        self.api_key = api_key
-        self._began_ns = perf_counter_ns()
-        self.pieces: Sequence[Buffer] | None = None
-
-    def answer(self, pieces: Sequence[Buffer]) -> None:
-        """Pass the response on; it is sent after all earlier ones."""
-        assert self.pieces is None, "answered twice"
-        self.pieces = pieces
-        self._connection.record_duration(self.api_key, perf_counter_ns() - self._began_ns)
-        self._connection.answered()
-
-    def mute(self, seconds: float) -> None:
-        """Stop reading from this client for this time, since it has exceeded its quota."""
-        self._connection.mute(seconds)
-
-
 class KafkaConnection(asyncio.BufferedProtocol):
     """Handles one client's connection. An idle connection has no buffer and no queue.
 
@@ -110,9 +89,9 @@ class KafkaConnection(asyncio.BufferedProtocol):
     """
 
     __slots__ = (
-        "_fetch_due_s", "_id", "_input", "_muted", "_opened_s", "_output", "_paced", "_queued", "_read_paused",
-        "_received_ns", "_running", "_slots", "_transport", "_write_paused", "active_s", "caller", "frames",
-        "idle_poll", "listener", "software",
+        "_fetch_due_s", "_id", "_input", "_muted", "_opened_s", "_output", "_queued", "_read_paused", "_received_ns",
+        "_running", "_slots", "_transport", "_unsent", "active_s", "caller", "frames", "idle_poll", "is_librdkafka",
+        "listener", "software",
     )  # fmt: skip
 
     _is_barrier: ClassVar[Callable[[Any, memoryview], bool] | None] = None
@@ -131,10 +110,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """partial: an incomplete request counts in the listener's budget. starved: it also waits for more memory."""
         self._output: Literal["idle", "dispatching", "scheduled"] = "idle"
         """Unless idle, a new response is left to the loop that dispatches requests, or to a scheduled call."""
-        self._read_paused = self._write_paused = False
-        """Copies of the transport's flow control."""
+        self._read_paused = False
+        self._unsent: Reservation | None = None
+        """Set while the client reads too slowly."""
         self._muted: asyncio.TimerHandle | None = None
-        self._paced = False
+        self.is_librdkafka = False
         self.active_s = self._opened_s = self._fetch_due_s = 0.0
         self._received_ns = 0
         self.idle_poll: IdlePoll | None = None
@@ -169,6 +149,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         return len(self._queued or ())
 
     @property
+    def unsent_bytes(self) -> int:
+        """The size of the responses that the operating system has not taken yet."""
+        return 0 if self._transport is None else self._transport.get_write_buffer_size()
+
+    @property
     def session_expired(self) -> bool:
         """Return False: a connection without a login has no session."""
         return False
@@ -192,6 +177,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Drop the remaining requests. Answers to running ones are discarded."""
         self._transport = None
         self._queued = None
+        self._release_unsent()
         if self._muted is not None:
             self._muted.cancel()
         self.listener.left(self)
@@ -244,15 +230,18 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def pause_writing(self) -> None:
         """Stop beginning requests: the client reads too slowly."""
-        self._write_paused = True
-        assert self._transport is not None
-        self.listener.unsent.update(self, self._transport.get_write_buffer_size())
+        self._unsent = self.listener.unsent.reserve(self.caller.principal, self._id)
+        self._unsent.resize(self.unsent_bytes)
 
     def resume_writing(self) -> None:
         """Begin requests again: the client has caught up."""
-        self._write_paused = False
-        self.listener.unsent.update(self, 0)
+        self._release_unsent()
         self._process_requests()
+
+    def _release_unsent(self) -> None:
+        if self._unsent is not None:
+            self._unsent.resize(0)
+            self._unsent = None
 
     def refuse(self, reason: str) -> None:
         """Log the error and close the connection: after an invalid request the rest of the stream cannot be trusted."""
@@ -272,7 +261,8 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if self._transport is not None:
             self._transport.close()
 
-    def _abort(self) -> None:
+    def abort(self) -> None:
+        """Close the connection at once, and drop unsent responses."""
         if self._transport is not None:
             self._transport.abort()
 
@@ -327,8 +317,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             self._slots = None
         if pieces and self._transport is not None and not self._transport.is_closing():
             self._transport.writelines(pieces)
-            unsent = 0 if self._write_paused else self._transport.get_write_buffer_size()
-            if unsent > WRITE_HIGH_WATER:
+            if self._unsent is None and self.unsent_bytes > WRITE_HIGH_WATER:
                 # `writelines` of CPython 3.12.0 to 3.13.1 does not report a full buffer (CVE-2024-12254).
                 self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
@@ -356,12 +345,17 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 queued.clear()
 
     def _may_dispatch(self) -> bool:
-        if self._slots and (
-            len(self._slots) >= MAX_IN_FLIGHT
-            or (self._is_barrier and self._queued and self._is_barrier(self._queued[0]))
+        if (
+            self._slots
+            and (
+                len(self._slots) >= MAX_IN_FLIGHT
+                # Records that wait behind another response would be outside the listener's budget.
+                or (self._queued and self._queued[0][:2] == FETCH)
+                or (self._is_barrier and self._queued and self._is_barrier(self._queued[0]))
+            )
         ):
             return False
-        return (not self._running or self._overtakes()) and not self._write_paused and self._muted is None
+        return (not self._running or self._overtakes()) and self._unsent is None and self._muted is None
 
     def _overtakes(self) -> bool:
         """Whether the next request ends the wait of the current one. A member that leaves while it joins would
@@ -409,7 +403,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         """Wait for new records if this repeats the last poll, which found none. Returns False for any other request."""
         if self._slots or self._queued or not self._may_dispatch():
             return False
-        if self._paced and self._fetch_due_s > self.listener.now_s():
+        if self.is_librdkafka and self._fetch_due_s > self.listener.now_s():
             return False
         assert self.idle_poll is not None
         if self.listener.dispatcher.idle_polls.wait_for_records(self.idle_poll, frame, self) is None:
@@ -455,11 +449,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         dispatcher = self.listener.dispatcher
         pieces: Sequence[Buffer] = ()
         try:
-            if header.api_key == ApiKey.FETCH and self._paced:
+            if header.api_key == ApiKey.FETCH and self.is_librdkafka:
                 pieces = await self._paced_fetch(client, header, frame, slot)
             elif header.api_key == ApiKey.API_VERSIONS:
                 pieces, software = dispatcher.api_versions(header, frame)
-                self._paced = is_librdkafka(software)
+                self.is_librdkafka = is_librdkafka(software)
                 self.software = f"{software.name[:SOFTWARE_MAX]} {software.version[:SOFTWARE_MAX]}".strip()
             elif header.api_key == ApiKey.FIND_COORDINATOR and closes_at_find_coordinator(dispatcher.lease_expired_s()):
                 self.close_connection()

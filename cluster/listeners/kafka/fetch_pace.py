@@ -15,10 +15,11 @@ CREDIT_S = 0.01
 
 
 def is_librdkafka(software: ClientSoftware) -> bool:
-    """Whether a client is librdkafka, according to ApiVersions (KIP-511). Wrappers send their own name, and a version
-    like 2.16.1-librdkafka-2.16.0.
+    """Whether a client is librdkafka, according to ApiVersions (KIP-511).
+
+    Wrappers send their own name, such as confluent-kafka-go, and some a version like 2.16.1-librdkafka-2.16.0.
     """
-    return "rdkafka" in f"{software.name} {software.version}"
+    return software.name.startswith("confluent-kafka") or "rdkafka" in f"{software.name} {software.version}"
 
 
 class FetchPace:

@@ -25,6 +25,7 @@ class Connection(Protocol):
     """A client's connection. idle_poll: its last poll, if that found no records."""
 
     idle_poll: IdlePoll | None
+    is_librdkafka: bool
 
     @property
     def gone(self) -> bool:

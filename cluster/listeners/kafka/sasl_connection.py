@@ -4,8 +4,9 @@ import asyncio
 from collections.abc import Coroutine, Sequence
 from typing import Any
 
-from ottla.cluster.listeners.kafka.connection import ListenerContext, OrderedResponseSlot
+from ottla.cluster.listeners.kafka.connection import ListenerContext
 from ottla.cluster.listeners.kafka.request import answer_bytes, read
+from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.listeners.kafka.session_connection import SASL_KEYS, SessionConnection
 from ottla.cluster.security.authentication.authenticator import Authenticator
 from ottla.cluster.security.authentication.errors import (
@@ -92,7 +93,7 @@ class SaslConnection(SessionConnection):
         """Close a connection whose login is not complete."""
         if self._state.phase is not SaslPhase.ENDED:
             self.authenticator.report_failure(self.caller, self._state.mechanism, LoginFailedError(reason))
-        self._abort()
+        self.abort()
 
     def refuse(self, reason: str) -> None:
         """Close the connection after an invalid frame. Before the first login, that counts as a failed one."""
@@ -106,10 +107,11 @@ class SaslConnection(SessionConnection):
             self.mute(self.authenticator.settings.login_timeout_ms / 1000)
             self._begin_step(self._fail(IllegalSaslStateError(reason)), ApiKey.SASL_HANDSHAKE)
 
-    def _abort(self) -> None:
+    def abort(self) -> None:
+        """End the login, too."""
         self._state.phase = SaslPhase.ENDED
         self._end_login()
-        super()._abort()
+        super().abort()
 
     def _is_idle(self) -> bool:
         """A login that has begun has its own deadline."""
@@ -169,10 +171,10 @@ class SaslConnection(SessionConnection):
             self.refuse(str(error))
         except LoginUnavailableError:
             # Clients give up after an error code of SASL, but they connect again after a closed connection.
-            self._abort()
+            self.abort()
         except Exception:
             log.exception("login failed because of a bug")
-            self._abort()
+            self.abort()
         self._end_own_request(slot, pieces, close=self._state.phase is SaslPhase.ENDED)
 
     async def _fail(self, error: LoginFailedError) -> Sequence[Buffer]:

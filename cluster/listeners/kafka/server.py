@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.round_limiter import RoundLimiter
-from ottla.cluster.listeners.kafka.budget import ReceiveBudget, SendBudget
+from ottla.cluster.listeners.kafka.budget import ReceiveBudget
 from ottla.cluster.listeners.kafka.certified_connection import CertifiedConnection
 from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.fetch_pace import FetchPace
@@ -18,6 +18,8 @@ from ottla.cluster.listeners.kafka.sasl_connection import PendingLogins, SaslCon
 from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.send_budget import SendBudget
+from ottla.cluster.settings.cgroup_limits import listener_share
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.node_log import get_logger
@@ -25,11 +27,9 @@ from ottla.wire.frames import SCRATCH_BYTES
 
 log = get_logger("kafka")
 
-# One listener uses up to one sixteenth of a container's memory for requests, and as much for responses. The node itself
-# (100 MB), other listeners, and records on their way to followers and to disk need memory, too.
-SHARES = 16
-SHARE_MIN_BYTES = 2 << 20
 IDLE_CHECK_S = 30.0
+STALLED_S = 5.0
+"""While the budget for responses is exhausted, a client that reads nothing for this long is disconnected."""
 
 
 class KafkaLimits(NamedTuple):
@@ -48,11 +48,10 @@ class KafkaLimits(NamedTuple):
         """Return the configured limits, reduced to fit into `memory`: the bytes that the process may use, or None for
         no limit.
         """
-        share = max(SHARE_MIN_BYTES, memory // SHARES) if memory else 1 << 62
         return cls(
-            min(config.socket_request_max_bytes, 2 * share),
-            min(config.queued_max_request_bytes, share),
-            min(config.queued_max_response_bytes, share),
+            min(config.socket_request_max_bytes, 2 * listener_share(config.socket_request_max_bytes, memory)),
+            listener_share(config.queued_max_request_bytes, memory),
+            listener_share(config.queued_max_response_bytes, memory),
             config.max_connections,
             config.max_connections_per_ip,
             config.connections_max_idle_ms,
@@ -105,7 +104,7 @@ class KafkaServer:
         self.dispatcher = dispatcher
         self._clock = LoopClock()
         async with asyncio.TaskGroup() as tasks:
-            serving = [tasks.create_task(self._close_idle()), tasks.create_task(self._requests())]
+            serving = [tasks.create_task(work()) for work in (self._close_idle, self._close_stalled, self._requests)]
             try:
                 async with self._accepting():
                     self.opened.set()
@@ -150,7 +149,6 @@ class KafkaServer:
     def left(self, connection: KafkaConnection) -> None:
         """Unregister a closed connection."""
         self.budget.update(connection, 0)
-        self.unsent.update(connection, 0)
         if self._connections.pop(connection, self) is self:
             return
         if not self._closed.is_set():
@@ -171,6 +169,15 @@ class KafkaServer:
                 if connection.active_s < before_s and not connection.working:
                     log.debug("closing an idle connection", peer=connection.host)
                     connection.close_connection()
+
+    async def _close_stalled(self) -> None:
+        while await self.unsent.exhausted.wait():
+            unsent = {connection: size for connection in self._connections if (size := connection.unsent_bytes)}
+            await asyncio.sleep(STALLED_S)
+            for connection, size in unsent.items():
+                if self.unsent.exhausted.is_set() and connection.unsent_bytes == size:
+                    connection.refuse(f"it reads no response for {STALLED_S:g} s at queued.max.response.bytes")
+                    connection.abort()
 
 
 class KafkaListener(KafkaServer):

@@ -48,7 +48,7 @@ class SessionConnection(KafkaConnection):
     def end_session(self, reason: str) -> None:
         """Close the connection at once: not even a waiting Fetch may be answered."""
         self.authenticator.report_ended_session(self.caller, reason)
-        self._abort()
+        self.abort()
 
     def _open_session(self, login: Login, longest_ms: int = 0) -> int:
         if self._idle_check is not None:

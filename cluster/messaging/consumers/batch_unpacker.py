@@ -44,6 +44,8 @@ class BatchUnpacker:
                 continue
             following = next(self._headers, None)
             if following is None:
+                # No budget counts the batches, and the reader may now pause for long.
+                self._batches = memoryview(b"")
                 break
             await self._open(*following)
             opened += 1

@@ -8,7 +8,7 @@ from ottla.callbacks import Callbacks
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
-from ottla.cluster.messaging.consumers.in_flight_records import RecordMemory
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
 from ottla.node_log import get_logger

@@ -11,9 +11,10 @@ from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
-from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, RecordMemory
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.security.caller import Caller
 
 LEAVE_MAX_WAIT_S = 1.0

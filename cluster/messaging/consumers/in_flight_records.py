@@ -3,13 +3,14 @@
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id
-from ottla.cluster.messaging.consumers.node_log_reader import READ_BYTES, NodeLogReader
+from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
@@ -23,8 +24,6 @@ from ottla.retries.record_lookup import size_of
 
 log = get_logger("consumers")
 
-PARTITION_BYTES = 8 << 20
-"""The memory for the records of one partition in one consumer."""
 READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, more are read only when none of them may be delivered."""
 MAX_EXPIRED_PER_STEP = 100
@@ -67,49 +66,6 @@ class InFlightLimit:
         """Subtract a record that has been acknowledged or returned."""
         self.free_records += 1
         self.free_bytes += size
-
-
-class RecordMemory:
-    """The node's memory budget for records that wait for their consumers, over all partitions.
-
-    A partition may exceed its fair share while the budget lasts. It may always use its fair share, so consumers that
-    acknowledge nothing do not stop the others. Shares shrink with each new partition, so all partitions together may
-    exceed the budget by a factor that grows with the logarithm of their number.
-    """
-
-    def __init__(self, size: int) -> None:
-        """size: the budget in bytes."""
-        self._size = size
-        self._waiting: dict[asyncio.Event, None] = {}
-        self.partitions = 0
-        """The number of partitions being read."""
-        self.used = 0
-        """The bytes used by all records in memory."""
-
-    def admits(self, held: int) -> bool:
-        """Return whether a partition with `held` bytes in memory may read more."""
-        fair_share = self._size // max(1, self.partitions)
-        return held < PARTITION_BYTES and (held < fair_share or self.used < self._size)
-
-    def change(self, size: int) -> None:
-        """Add `size` bytes to the memory in use; a negative size releases memory."""
-        self.used += size
-        if size < 0:
-            left = self._size - self.used
-            while self._waiting and left > 0:
-                # Wake those that have waited longest first.
-                first = next(iter(self._waiting))
-                del self._waiting[first]
-                first.set()
-                left -= READ_BYTES
-
-    def wake_later(self, event: asyncio.Event) -> None:
-        """Set the event when other partitions have released memory."""
-        self._waiting[event] = None
-
-    def forget(self, event: asyncio.Event) -> None:
-        """Remove an event that no longer waits."""
-        self._waiting.pop(event, None)
 
 
 class ReadyPartitions(Protocol):
@@ -316,8 +272,8 @@ class InFlightRecords:
         self.dispatcher.close()
         if self._counted >= 0:
             self._memory.partitions -= 1
-            self._memory.forget(self._moved)
-            self._memory.change(-self._counted)
+            self._memory.forget(self._queue, self._moved)
+            self._memory.change(self._queue, -self._counted)
             self._counted = -1
 
     def _count(self) -> None:
@@ -325,7 +281,7 @@ class InFlightRecords:
         held = self.dispatcher.buffered.size
         if self._counted not in (held, -1):
             change, self._counted = held - self._counted, held
-            self._memory.change(change)
+            self._memory.change(self._queue, change)
 
     @property
     def _has_read_ahead(self) -> bool:
@@ -338,19 +294,26 @@ class InFlightRecords:
             while self._has_read_ahead:
                 self._moved.clear()
                 await self._moved.wait()
-            while not self.dispatcher.room or not self._memory.admits(self.dispatcher.buffered.size):
+            while not self.dispatcher.room or not self._memory.admits(self._queue, self.dispatcher.buffered.size):
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
                 self._moved.clear()
-                self._memory.wake_later(self._moved)
+                self._memory.wake_later(self._queue, self._moved)
                 await self._moved.wait()
-            self._memory.forget(self._moved)
-            self.dispatcher.feed(await self._reader.advance())
+            self._memory.forget(self._queue, self._moved)
+            self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)
             self._found_nothing = False
             self._count()
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)
+
+    def _admitted(self, records: Sequence[Record]) -> Sequence[Record]:
+        """Return the records, or none if other partitions have taken the memory while this one waited for them."""
+        if records and self._memory.is_excessive(self._queue):
+            self._reader.rewind(records[0].offset)
+            return ()
+        return records
 
     def _ended(self, task: "asyncio.Task[None]") -> None:
         self._fetching.pop(task, None)

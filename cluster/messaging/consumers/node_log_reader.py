@@ -78,6 +78,11 @@ class NodeLogReader:
                 self._unpacking = BatchUnpacker(batches, self._next, where, self._node.lines)
                 self._next = following
 
+    def rewind(self, offset: int) -> None:
+        """Drop what was read from this offset on, and read it again later."""
+        self.position = self._next = offset
+        self._unpacking = BatchUnpacker(b"", 0, "", self._node.lines)
+
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""
 

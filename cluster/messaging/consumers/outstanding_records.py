@@ -5,14 +5,10 @@ from collections.abc import Iterable, Mapping
 
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import parse_ack_id, reading_of
-from ottla.cluster.messaging.consumers.in_flight_records import (
-    DeliveredRecord,
-    InFlightLimit,
-    InFlightRecords,
-    RecordMemory,
-)
+from ottla.cluster.messaging.consumers.in_flight_records import DeliveredRecord, InFlightLimit, InFlightRecords
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.dispatcher import Dispatcher
 

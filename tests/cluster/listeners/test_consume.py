@@ -65,6 +65,10 @@ class Client:
         self._keepalive_ms = keepalive_ms
         self._subscribes = True
 
+    def peer(self) -> str:
+        """Return the client's address."""
+        return "ipv4:127.0.0.1:50000"
+
     async def read(self) -> Any:
         if self._subscribes:
             self._subscribes = False

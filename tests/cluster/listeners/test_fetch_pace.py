@@ -15,6 +15,7 @@ RATE = 1_000_000
     [
         ("librdkafka", "2.16.0", True),
         ("confluent-kafka-python", "2.16.1-librdkafka-2.16.0", True),
+        ("confluent-kafka-go", "2.3.0", True),
         ("apache-kafka-java", "4.3.1", False),
         ("", "", False),
     ],

@@ -21,6 +21,7 @@ from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.listeners.http.router import HttpRouter
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
@@ -96,9 +97,11 @@ class Client:
 Use = Callable[[int, Publisher, ConnectCalls], Awaitable[None]]
 
 
-def with_listener(use: Use, *, opened: bool = True, origins: AllowedOrigins | None = None) -> None:
+def with_listener(
+    use: Use, *, opened: bool = True, origins: AllowedOrigins | None = None, unsent: SendBudget | None = None
+) -> None:
     async def run() -> None:
-        listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0))
+        listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0), unsent=unsent)
         calls, publisher = ConnectCalls(), Publisher()
         if opened:
             calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
@@ -317,6 +320,25 @@ def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
         await lost.wait()
 
     with_listener(use)
+
+
+def test_records_are_taken_back_while_the_user_has_too_many_unread() -> None:
+    unsent, taken_back = SendBudget(1000), []
+
+    async def answer(_caller: Caller, _request: object, _left_s: float | None) -> Message:
+        return pb.PullResponse(records=[pb.ReceivedRecord(topic="x")])
+
+    async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
+        calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, lambda *call: taken_back.append(call))})
+        client = await Client.to(port)
+        with unsent.reserve("User:ANONYMOUS", "another connection") as reservation:
+            reservation.resize(1_000_000)
+            client.send(HELLO)
+            assert code(await client.answer()) == (503, "unavailable")
+        client.send(HELLO)
+        assert ((await client.answer())[0], len(taken_back)) == (200, 1)
+
+    with_listener(use, unsent=unsent)
 
 
 def test_the_next_request_may_come_while_one_is_answered() -> None:

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from typing import Any
 
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
-from ottla.cluster.listeners.kafka.connection import KafkaConnection, OrderedResponseSlot
+from ottla.cluster.listeners.kafka.connection import KafkaConnection
+from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.wire.headers import decode_request_header
 from tests.cluster.listeners.test_kafka_connection import produce, with_listener

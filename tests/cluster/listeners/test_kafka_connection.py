@@ -4,7 +4,7 @@ import asyncio
 import random
 import socket
 import struct
-from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -14,6 +14,7 @@ import uvloop
 
 from ottla.clock import Clock
 from ottla.cluster.errors import UnknownTopicOrPartitionError
+from ottla.cluster.listeners.kafka import server
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -25,6 +26,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
+from ottla.cluster.services.send_budget import Recipient
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, PRODUCER_BYTE_RATE, entity
 from ottla.kraft.metadata.image import MetadataImage
@@ -39,6 +41,7 @@ from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupRespons
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tests.clocks import LoopSetClock, SetClock
 from tests.cluster.served import Served
+from tests.cluster.services.test_fetch import leading
 from tests.timeouts import LIMIT_S
 
 LENGTH = struct.Struct(">i")
@@ -446,18 +449,18 @@ def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: p
 
     async def use(listener: KafkaListener) -> None:
         moved = asyncio.Event()
-        update = listener.unsent.update
+        add_bytes = listener.unsent.add_bytes
 
-        def watched(connection: Hashable, held_bytes: int) -> None:
-            update(connection, held_bytes)
+        def watched(recipient: Recipient, size: int) -> None:
+            add_bytes(recipient, size)
             moved.set()
 
         async def room(*, all_of_it: bool) -> None:
-            while (listener.unsent.room_bytes == 1 << 20) != all_of_it:
+            while (listener.unsent.held_bytes == 0) != all_of_it:
                 await moved.wait()
                 moved.clear()
 
-        monkeypatch.setattr(listener.unsent, "update", watched)
+        monkeypatch.setattr(listener.unsent, "add_bytes", watched)
         # Accepted connections inherit the buffer size from the listening socket.
         listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
         for reads in (True, False):
@@ -475,6 +478,24 @@ def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: p
 
     run = uvloop.run if loop == "uvloop" else asyncio.run
     run(with_listener(use, KafkaLimits(max_unsent_bytes=1 << 20)))
+
+
+def test_a_client_that_reads_nothing_at_the_limit_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(server, "STALLED_S", 0.05)
+    lost = asyncio.Event()
+
+    async def use(listener: KafkaListener) -> None:
+        listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
+        with socket.socket() as client:
+            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
+            client.connect(("127.0.0.1", listener.port))
+            client.sendall(fetch(1, partitions=1))
+            await lost.wait()
+            assert listener.unsent.held_bytes == 0
+
+    partition = leading(0, 900_000)
+    limits = KafkaLimits(max_unsent_bytes=100_000)
+    asyncio.run(with_listener(use, limits, connection_lost=lambda _: lost.set(), lookup=lambda *_: partition))
 
 
 def test_only_librdkafka_is_paced_after_a_large_fetch() -> None:

@@ -16,7 +16,6 @@ from ottla.cluster.listeners.kafka.apis.group_offsets import KafkaGroupOffsets
 from ottla.cluster.listeners.kafka.apis.offsets import KafkaOffsets
 from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
-from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client, KafkaApi, serve
@@ -24,6 +23,7 @@ from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.fetch import Fetched, FetchPosition
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata_cache import MetadataCache
@@ -95,6 +95,9 @@ class Refuses:
 
     async def fetch(self, _caller: object, wanted: Iterable[FetchPosition], **_limits: object) -> list[Fetched]:
         return [Fetched(each.topic, each.partition, InvalidRequestError("no")) for each in wanted]
+
+    def answered(self, *_result: object) -> None:
+        pass
 
     async def commit(self, _caller: object, _request: object) -> OffsetCommitResponse:
         return OffsetCommitResponse()

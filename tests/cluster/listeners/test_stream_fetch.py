@@ -16,6 +16,7 @@ from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.v1 import common_pb2
@@ -51,6 +52,9 @@ class Call:
     async def write(self, message: pb.StreamFetchResponse) -> None:
         self.heard.append((self.now_s, message))
 
+    def peer(self) -> str:
+        return "ipv4:127.0.0.1:50000"
+
     async def abort(self, code: grpc.StatusCode, _details: str, _metadata: object) -> None:
         self.refused = code
         raise grpc.aio.AbortError
@@ -72,7 +76,9 @@ class Call:
 
     async def served(self, by: GrpcFetch | None = None) -> None:
         """Serve the call until the server ends it."""
-        fetch = by or GrpcFetch(FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
+        fetch = by or GrpcFetch(
+            FetchService(Served(self.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget()
+        )
         with suppress(grpc.aio.AbortError):
             await serve(fetch, ANYBODY, cast("Context", self))
         self.ended_s = self.now_s
@@ -192,7 +198,7 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
 
     async def run() -> list[int]:
         first = Call()
-        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
+        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
         calls = [first, *(Call() for _ in range(99))]
 
         def heard() -> int:
@@ -219,7 +225,7 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
 def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
     async def run() -> None:
         first, second, third = Call(), Call(), Call()
-        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"))
+        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
         fetch.stream_limiter.most = 1
         async with asyncio.TaskGroup() as tasks:
             serving = tasks.create_task(first.served(fetch))
@@ -233,4 +239,28 @@ def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
         await third.served(fetch)
         assert third.refused is grpc.StatusCode.INVALID_ARGUMENT
 
+    simulate(run())
+
+
+def test_the_calls_of_a_connection_that_reads_nothing_stop_at_the_limit() -> None:
+    class UnreadCall(Call):
+        async def write(self, message: pb.StreamFetchResponse) -> None:
+            await super().write(message)
+            await is_reading.wait()
+
+    async def run() -> None:
+        partition, unsent, calls = leading(0, 500_000), SendBudget(2_000_000), [UnreadCall() for _ in range(20)]
+        errors = PartitionErrors(MetadataCache(), "GRPC")
+        fetch = GrpcFetch(FetchService(Served(lambda *_: partition)), errors, unsent)
+        async with asyncio.TaskGroup() as tasks:
+            for call in calls:
+                call.say("t")
+                call.leave()
+                tasks.create_task(call.served(fetch))
+            await asyncio.sleep(1)
+            assert sum(len(call.heard) for call in calls) == 4
+            is_reading.set()
+        assert (sum(len(call.heard) for call in calls), unsent.held_bytes) == (20, 0)
+
+    is_reading = asyncio.Event()
     simulate(run())

@@ -112,6 +112,10 @@ class Line:
         self._up: asyncio.Queue[pb.ConsumeRequest] = asyncio.Queue()
         self._down: asyncio.Queue[pb.ConsumeResponse] = asyncio.Queue(4)
 
+    def peer(self) -> str:
+        """Return the client's address."""
+        return "ipv4:127.0.0.1:50000"
+
     async def read(self) -> pb.ConsumeRequest:
         """Node side: receive the client's next request."""
         message = await self._up.get()

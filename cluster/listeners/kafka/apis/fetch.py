@@ -9,7 +9,6 @@ from uuid import UUID
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.yield_budget import YieldBudget, clear_in_pieces, collect_in_pieces, map_in_pieces
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
-from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.fetch_sessions import (
     FINAL_EPOCH,
     INITIAL_EPOCH,
@@ -27,6 +26,7 @@ from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
+from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
@@ -46,6 +46,8 @@ STORAGE_ERROR_FROM = 6
 """From this version on, clients know that KAFKA_STORAGE_ERROR is retriable (KIP-112)."""
 ANY_REPLICA_FROM = 11
 """From this version on, clients accept a preferred replica and may read from followers (KIP-392)."""
+QUOTA_GRACE_S = 0.01
+"""A client that exceeds its byte rate by less than this still gets records."""
 
 
 class KafkaFetch:
@@ -77,6 +79,18 @@ class KafkaFetch:
         """Return the response body in pieces. mute: called with the seconds for which the connection must be throttled.
         asked: the encoded request, to recognize a repetition.
         """
+        # The connection counts what it cannot send at once.
+        with self._unsent.reserve(client.caller.principal, client.connection_id) as reservation:
+            return await self._answer(client, request, mute, asked, reservation)
+
+    async def _answer(
+        self,
+        client: Client,
+        request: FetchRequest,
+        mute: Callable[[float], None],
+        asked: PollRequest | None,
+        reservation: Reservation,
+    ) -> Sequence[Buffer]:
         version = client.api_version
         if client.connection is not None:
             client.connection.idle_poll = None
@@ -84,7 +98,7 @@ class KafkaFetch:
             session, partitions = await self._partitions(request, client.caller.principal)
         except OttlaError as error:
             return encode_fetched((), version, error_code=error.code)
-        results, read = await self._read(partitions, request, client)
+        results, read, throttle_s = await self._read(partitions, request, client, reservation)
         session_id = NO_SESSION
         if session is not None:
             session_id = session.session_id
@@ -93,9 +107,7 @@ class KafkaFetch:
             if incremental:
                 results = list(compress(results, included))
         yield_budget = YieldBudget()
-        found = sum(len(each.records) for _, each in results)
         await yield_budget.pause()
-        throttle_s = self.quotas.charge_quota(client.caller, CONSUMER_BYTE_RATE, found)
         throttle_s = max(throttle_s, self.quotas.request_throttle_s(client.caller))
         if throttle_s:
             mute(throttle_s)
@@ -126,9 +138,7 @@ class KafkaFetch:
         self, request: FetchRequest, principal: str
     ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, RequestedPartition]]]:
         """Return the partitions to read and their session. Raises session errors and WireError."""
-        wanted = await collect_in_pieces(_requested_partitions(request.topics))
-        if len(wanted) > PARTITIONS_MAX:
-            raise WireError(f"a Fetch of {len(wanted)} partitions; the maximum is {PARTITIONS_MAX}")
+        wanted = await _requested_partitions(request.topics)
         session_id = self._sessions.own_id(request.session_id, principal)
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             self._sessions.end(session_id)
@@ -140,9 +150,13 @@ class KafkaFetch:
         return session, list(session.wanted.items())
 
     async def _read(
-        self, partitions: Sequence[tuple[PartitionKey, RequestedPartition]], request: FetchRequest, client: Client
-    ) -> tuple[Sequence[tuple[PartitionKey, PartitionFetched]], Sequence[tuple[FetchPosition, Fetched]]]:
-        """Return the response for each partition, and the data that was read for it."""
+        self,
+        partitions: Sequence[tuple[PartitionKey, RequestedPartition]],
+        request: FetchRequest,
+        client: Client,
+        reservation: Reservation,
+    ) -> tuple[Sequence[tuple[PartitionKey, PartitionFetched]], Sequence[tuple[FetchPosition, Fetched]], float]:
+        """Return the response for each partition, the data that was read for it, and the seconds to throttle."""
         by_id = client.api_version >= TOPIC_IDS
         known: list[tuple[PartitionKey, FetchPosition]] = []
         results: dict[PartitionKey, PartitionFetched] = {}
@@ -163,30 +177,45 @@ class KafkaFetch:
             )
         asked = await collect_in_pieces((each for _, each in known), yield_budget)
         wait_s = 0.0 if results else min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
-        most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES, self._unsent.room_bytes)
+        most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES)
         most = self.quotas.most(client.caller, CONSUMER_BYTE_RATE, most)
         found = await self._handler.fetch(
             client.caller,
             asked,
             max_wait_s=wait_s,
-            # Waiting for more than the limit would always time out.
-            min_bytes=min(request.min_bytes, most),
+            min_bytes=request.min_bytes,
             max_bytes=most,
             reader=FetchClient(
                 client.api_version >= ANY_REPLICA_FROM,
                 self._racks.near(request.rack_id, client.caller.listener) if request.rack_id else None,
                 isolation_of(request.isolation_level),
+                skips_empty_batches=True,
             ),
+            reservation=reservation,
+            counted=False,
         )
-        if client.connection is not None and client.connection.session_expired:
-            # The records may have been appended after the expiry. The client gets them after its next login.
-            found = await map_in_pieces(found, lambda fetched: fetched._replace(batches=EMPTY))
+        is_served, throttle_s = self._charge(client, sum(len(result.batches) for result in found))
+        if not is_served:
+            found = await map_in_pieces(found, lambda result: result._replace(batches=EMPTY, aborted=()))
+        for position, result in zip(asked, found, strict=True):
+            self._handler.answered(position, result, len(result.batches))
         fetched = await map_in_pieces(
             found, partial(_fetched, client.api_version, lists_aborted=bool(request.isolation_level))
         )
         results |= zip((key for key, _ in known), fetched, strict=True)
         read = await collect_in_pieces(zip(asked, found, strict=True))
-        return await collect_in_pieces((key, results[key]) for key, _ in partitions), read
+        return await collect_in_pieces((key, results[key]) for key, _ in partitions), read, throttle_s
+
+    def _charge(self, client: Client, size: int) -> tuple[bool, float]:
+        """Count the records of a response. Returns whether the client gets them, and the seconds to throttle it."""
+        if client.connection is not None and client.connection.session_expired:
+            # The records may have been appended after the expiry. The client gets them after its next login.
+            return False, 0.0
+        throttle_s = self.quotas.throttle_s(client.caller, CONSUMER_BYTE_RATE)
+        if throttle_s > QUOTA_GRACE_S:
+            # Another connection has used the quota. This one continues a moment before that one, so they take turns.
+            return False, throttle_s - QUOTA_GRACE_S / 2
+        return True, self.quotas.charge_quota(client.caller, CONSUMER_BYTE_RATE, size)
 
 
 def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched) -> bool:
@@ -194,13 +223,17 @@ def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched
     return session.must_send(key, now, len(found.records)) or found.preferred_read_replica >= 0
 
 
-def _requested_partitions(topics: Iterable[FetchTopic]) -> Iterable[tuple[PartitionKey, RequestedPartition]]:
+async def _requested_partitions(topics: Sequence[FetchTopic]) -> list[tuple[PartitionKey, RequestedPartition]]:
+    """Return each partition once: as in Kafka, at its first place and with its last position. Raises WireError."""
+    if (count := sum(len(topic.partitions) for topic in topics)) > PARTITIONS_MAX:
+        raise WireError(f"a Fetch of {count} partitions; the maximum is {PARTITIONS_MAX}")
+    positions, yield_budget = {}, YieldBudget()
     for topic in topics:
-        for each in topic.partitions:
-            yield (
-                PartitionKey(topic.topic, topic.topic_id, each.partition),
-                RequestedPartition(each.fetch_offset, each.current_leader_epoch, each.partition_max_bytes),
-            )
+        for entry in topic.partitions:
+            await yield_budget.pause()
+            position = RequestedPartition(entry.fetch_offset, entry.current_leader_epoch, entry.partition_max_bytes)
+            positions[PartitionKey(topic.topic, topic.topic_id, entry.partition)] = position
+    return list(positions.items())
 
 
 def _forgotten(topics: Iterable[ForgottenTopic]) -> Iterable[PartitionKey]:

@@ -44,7 +44,7 @@ CLUSTER_OPERATIONS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
 class KafkaMetadata:
     """Answers Metadata requests with the brokers, the topics and their leaders.
 
-    `recently_fenced`: fenced brokers that are still listed.
+    `recently_fenced`: fenced brokers that are still listed for librdkafka.
     """
 
     def __init__(
@@ -95,10 +95,12 @@ class KafkaMetadata:
             for each in found
         )
         alive = {each.node_id for each in image.brokers.values() if not each.fenced}
+        is_librdkafka = client.connection is not None and client.connection.is_librdkafka
+        listed = alive | self._recently_fenced.nodes() if is_librdkafka else alive
         return MetadataResponse(
             brokers=tuple(
                 MetadataResponseBroker(node_id=each.node_id, host=each.host, port=each.port, rack=each.rack)
-                for each in node_endpoints(image, alive | self._recently_fenced.nodes(), client.caller.listener)
+                for each in node_endpoints(image, listed, client.caller.listener)
             ),
             cluster_id=image.cluster_id,
             controller_id=self._controller(alive),

@@ -27,7 +27,6 @@ from ottla.cluster.listeners.kafka.apis.scram_users import KafkaScramUsers
 from ottla.cluster.listeners.kafka.apis.security import sasl_authenticate, sasl_handshake
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.cluster.listeners.kafka.apis.transactions import KafkaTransactions
-from ottla.cluster.listeners.kafka.budget import SendBudget
 from ottla.cluster.listeners.kafka.error_counts import counting_errors
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.guards.table import guarded_apis
@@ -47,6 +46,7 @@ from ottla.cluster.services.offsets import OffsetService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
+from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.transaction_markers import MarkerWriter
 from ottla.cluster.services.transactions import TransactionService

@@ -5,7 +5,8 @@ from itertools import count, islice
 from unittest.mock import AsyncMock, Mock
 
 from ottla.app.sdk import SdkClock
-from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, InFlightRecords, RecordMemory
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, InFlightRecords
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.lab.loop import simulate
 from ottla.records.record import Record
 from ottla.retries.core.key_scheduler import HandlerLimits

@@ -10,8 +10,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from ottla.app.sdk import SdkClock
-from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit, RecordMemory
+from ottla.cluster.messaging.consumers.in_flight_records import InFlightLimit
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
+from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.lab.loop import simulate
 from ottla.records.record import Record

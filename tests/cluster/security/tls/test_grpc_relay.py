@@ -50,7 +50,7 @@ async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
     kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysCaller, groups_pb2_grpc.GroupServiceServicer)
     nobody: Any = None
     log, admin, groups = [kind() for kind in kinds]
-    await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody, nobody, nobody))
+    await listener.start(log, admin, groups, GrpcMessaging("GRPC", nobody, nobody, nobody, nobody, nobody, nobody))
     assert listener._relay is not None
     try:
         async with asyncio.timeout(LIMIT_S):

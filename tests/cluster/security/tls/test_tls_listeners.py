@@ -128,14 +128,12 @@ def test_pipelined_requests_of_all_sizes_arrive_intact(certs: CertificateFolder,
 def test_a_response_that_is_not_read_counts_as_unsent(certs: CertificateFolder, loop: Any) -> None:
     async def run() -> None:
         async with kafka(secured(certs, "KAFKA")) as listener:
-            counted: list[int] = []
-            listener.unsent = SimpleNamespace(update=lambda _, size: counted.append(size))  # type: ignore[assignment]
             async with connection(listener.port, client_context(certs.ca)) as (reader, writer):
                 writer.write(framed(b"!"))
-                await until(lambda: counted)
-                assert counted[0] > 15_000_000
+                await until(lambda: listener.unsent.held_bytes)
+                assert listener.unsent.held_bytes > 15_000_000
                 assert len(await frame_from(reader)) == 30_000_000
-                await until(lambda: counted[-1] == 0)
+                await until(lambda: not listener.unsent.held_bytes)
 
     loop.run(run())
 
