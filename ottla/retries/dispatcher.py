@@ -96,7 +96,7 @@ class Dispatcher:
         self.buffered = BufferedRecords()
         self.has_memory = True
         """Whether the caller has memory for more records."""
-        self._woken_ms = self._hot_key_check_ms = 0
+        self._woken_ms = self._awaited_ms = self._hot_key_check_ms = 0
         self._changed = asyncio.Event()
         self._writer: ActionWriter
         self._calls: PartitionCalls | None = None
@@ -192,7 +192,7 @@ class Dispatcher:
 
     async def wait(self) -> None:
         """Wait until `begin_call` may have a new call."""
-        due_ms = self._engine.next_due_ms
+        due_ms = self._awaited_ms = self._engine.next_due_ms
         # While all handlers are busy, or after the last call, nobody calls `begin_call`. So return once for each due
         # time.
         woken_ms = min(self._woken_ms, self._clock.now_ms())
@@ -219,6 +219,9 @@ class Dispatcher:
         self.buffered.release((offset,))
         if self._engine.has_actions:
             self._writer.wake()
+        if self._engine.next_due_ms < self._awaited_ms:
+            # The key's next record is due at a time that `wait` does not know.
+            self._changed.set()
 
     def expire(self, record: Record, run: HandlerCall) -> bool:
         """End a call whose record has expired, and return whether it has. A redriven record never expires."""
