@@ -37,6 +37,7 @@ class DecodingRules:
         self._stamped = config.message_timestamp_type == "LogAppendTime"
         limit = config.message_timestamp_after_max_ms
         self._latest = now_ms + limit if limit >= 0 and not self._stamped else INT64_MAX
+        self._earliest = now_ms - config.message_timestamp_before_max_ms
         self._all = config.records_check_enable or config.compacts or _old_is_refused(config)
 
     def about(self, header: BatchHeader) -> bool:
@@ -44,7 +45,7 @@ class DecodingRules:
         return bool(
             self._all
             or header.attributes & _BROKERS_BITS
-            or not (self._stamped or header.base_timestamp <= header.max_timestamp <= self._latest)
+            or not (self._stamped or self._earliest <= header.base_timestamp <= header.max_timestamp <= self._latest)
         )
 
 
@@ -158,6 +159,8 @@ def _looked_into(data: bytearray, position: int, header: BatchHeader, config: Lo
 
 
 def _check_time(timestamp_ms: int, config: LogConfig, now_ms: int) -> None:
+    if timestamp_ms == NO_TIMESTAMP:
+        return
     ahead = timestamp_ms - now_ms
     if 0 <= config.message_timestamp_after_max_ms < ahead:
         raise InvalidTimestampError(

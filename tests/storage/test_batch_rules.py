@@ -18,7 +18,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.validated_batches import validate_batches
 from ottla.storage.work_steps import RECORDS_PER_STEP
-from tests.storage.batches import NOW_MS, batch, run
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, run
 from tests.storage.poison import (
     GOOD,
     INVALID_HEADERS,
@@ -120,6 +120,24 @@ def test_a_wrong_maximum_timestamp_does_not_hide_a_record_from_the_future() -> N
     ahead = edited(batch(b"v", timestamp_ms=NOW_MS + DAY_MS), MAX_AT, ">q", NOW_MS)
     with pytest.raises(InvalidTimestampError):
         log_with().append_as_leader(ahead, 0, NOW_MS)
+
+
+@pytest.mark.parametrize("timestamp_ms", [-(2**63), NOW_MS - 2**63, NOW_MS + DAY_MS])
+def test_only_producers_are_refused_the_timestamps_that_kafka_refuses(timestamp_ms: int) -> None:
+    """A restore appends like a follower."""
+    data, disk = batch(b"v", timestamp_ms=timestamp_ms, leader_epoch=0), SimDisk(random.Random(1))
+    log = PartitionLog.create(disk, "t-0", LogConfig())
+    with pytest.raises(InvalidTimestampError):
+        log.append_as_leader(data, 0, NOW_MS)
+    log.append_as_follower(data)
+    run(flush(log))
+    assert batches_of(PartitionLog.open(disk, "t-0", LogConfig(), clean=False, now_ms=NOW_MS)) == [(0, 0, data)]
+    log_with(message_timestamp_type="LogAppendTime").append_as_leader(data, 0, NOW_MS)
+
+
+def test_the_timestamps_that_kafka_accepts_are_accepted() -> None:
+    log_with().append_as_leader(batch(b"v", timestamp_ms=NOW_MS - 2**63 + 1), 0, NOW_MS)
+    log_with(message_timestamp_before_max_ms=DAY_MS).append_as_leader(batch(b"v", timestamp_ms=-1), 0, NOW_MS)
 
 
 def test_clients_cannot_set_the_log_append_time() -> None:
