@@ -51,7 +51,7 @@ class TopicSettings:
             if store_url(image) and topic != TRANSACTIONS_TOPIC:
                 log = _with_object_store(log, where)
             if takes_copies(topic):
-                log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES)
+                log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES, message_timestamp_before_max_ms=INT64_MAX)
             found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
         return found
 

@@ -68,11 +68,11 @@ class BatchExecutor(TaskExecutor):
             # A handler that never waits must not block the event loop for many batches.
             await asyncio.sleep(LINGER_S if dispatcher.next_batch_size < self._most else 0)
             offsets, records = dispatcher.begin_batch(), dispatcher.buffered.by_offset
-            batch, expire = [records[offset] for offset in offsets], self._route.expire
+            batch, withhold = [records[offset] for offset in offsets], self._route.withhold
             messages = [
                 as_message(record, dispatcher, 1)
                 for record in batch
-                if not (record.headers and expire(dispatcher, record, HandlerCall(record.offset, 1, None)))
+                if not (record.headers and withhold(dispatcher, record, HandlerCall(record.offset, 1, None)))
             ]
             errors = await self._call(messages)
             if errors or len(messages) < len(offsets):
@@ -104,7 +104,7 @@ class BatchExecutor(TaskExecutor):
         messages = []
         for run in runs:
             record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
-            if record is not None and not self._route.expire(dispatcher, record, run):
+            if record is not None and not self._route.withhold(dispatcher, record, run):
                 messages.append(as_message(record, dispatcher, run.attempt))
         self._report_results(messages, await self._call(messages))
 

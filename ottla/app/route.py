@@ -87,9 +87,9 @@ class Route:
         return handler if isinstance(handler, BatchHandler) else None
 
     async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> bool:
-        """Process a record and report the result. Returns False if the record has expired or was deleted."""
+        """Process a record and report the result. Returns False if the record was withheld or deleted."""
         record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
-        if record is None or (record.headers and self.expire(dispatcher, record, run)):
+        if record is None or (record.headers and self.withhold(dispatcher, record, run)):
             return False
         self._dispatcher = dispatcher
         message = as_message(record, dispatcher, run.attempt)
@@ -130,8 +130,10 @@ class Route:
             counts.called(perf_counter_ns() - began_ns)
         return True
 
-    def expire(self, dispatcher: Dispatcher, record: Record, run: HandlerCall) -> bool:
-        """Finish a record without its handler if it has expired. Returns whether it has."""
+    def withhold(self, dispatcher: Dispatcher, record: Record, run: HandlerCall) -> bool:
+        """Finish a record without its handler if it has expired or is a placeholder. Returns whether it did."""
+        if dispatcher.give_up_placeholder(record):
+            return True
         if not dispatcher.expire(record, run):
             return False
         self.counts.expired += 1

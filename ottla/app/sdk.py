@@ -111,7 +111,7 @@ class SdkCluster:
             max_poll_interval_ms=int(BLOCKED_MAX_S * 1000) + SESSION_MS,
             rebalance_timeout_ms=self._drain_ms + COMMIT_MS,
         )
-        return await member.start()
+        return await member.with_placeholders().start()
 
     async def publish(
         self, topic: str, record: NewRecord, partition: int | None = None, due: DeliveryTime | None = None

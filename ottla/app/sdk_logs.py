@@ -1,7 +1,6 @@
 """Reads and writes partitions through the SDK's clients."""
 
 import asyncio
-import logging
 from collections import deque
 from collections.abc import Awaitable, Generator, Mapping, Sequence
 from typing import Any
@@ -10,7 +9,7 @@ from ottla.client.admin import Admin
 from ottla.client.batches import Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.consumer import Consumer
-from ottla.client.errors import BrokerError, RecordTooLargeError, UnreadableRecordsError
+from ottla.client.errors import BrokerError, RecordTooLargeError
 from ottla.client.fetching.partition_reader import Start
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.offsets import OffsetSpec, find_offsets
@@ -21,8 +20,6 @@ from ottla.errors import ErrorCode
 from ottla.records.record import Record
 from ottla.retries.outage import Outage, is_outage
 from ottla.retries.ports import NewRecord, RecordGoneError
-
-log = logging.getLogger("ottla")
 
 FOLLOW_POLL_S = 1.0
 FOLLOW_BUFFER_BYTES = 1 << 20
@@ -103,7 +100,8 @@ class SdkLogs:
         return producer
 
     def _new_consumer(self) -> Consumer:
-        return Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES, resolve_claim_checks=False)
+        consumer = Consumer(self._bootstrap, max_buffer_bytes=FOLLOW_BUFFER_BYTES, resolve_claim_checks=False)
+        return consumer.with_placeholders()
 
     async def open(self) -> None:
         """Connect. May be called again after it has raised an error."""
@@ -205,9 +203,6 @@ class SdkLogs:
                     await self._replace_consumer()
                 records = await self._consumer.poll(FOLLOW_POLL_S)
                 failures = 0
-            except UnreadableRecordsError as error:
-                log.error("%s", error)
-                self._consumer.seek((error.topic, error.partition), error.next_offset)
             except BaseException as error:
                 if not is_outage(error):
                     for tail in self._tails.values():

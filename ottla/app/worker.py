@@ -14,7 +14,7 @@ from ottla.app.record_memory import BufferMemory
 from ottla.app.route import Middleware
 from ottla.app.subscriptions import HandlerSubscription, subscribed_topics, subscriptions_of
 from ottla.app.value_publisher import ValuePublisher
-from ottla.client.errors import BrokerError, UnreadableRecordsError
+from ottla.client.errors import BrokerError
 from ottla.client.records import TopicPartition
 from ottla.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode
@@ -168,9 +168,6 @@ class GroupWorker:
             try:
                 await self._feed_some()
                 failures = 0
-            except UnreadableRecordsError as error:
-                log.error("%s. Group %s processes its other partitions", error, self._group)
-                self._member.pause((error.topic, error.partition))
             except BaseException as error:
                 failures += 1
                 if failures == POLL_FAILURES_MAX or not is_outage(error):

@@ -4,8 +4,9 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from ottla.client.consumer import Consumer
-from ottla.client.errors import ClientError
+from ottla.cli.terminal import echo
+from ottla.client.consumer import FOREVER_S, Consumer
+from ottla.client.errors import ClientError, UnreadableRecordsError
 from ottla.client.offsets import IsolationLevel, OffsetSpec
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.client.security.client_config import has_claim_check_url
@@ -31,6 +32,17 @@ class Filter:
         return self._pattern is None or self._pattern.search(record.value or b"") is not None
 
 
+async def poll_readable(consumer: Consumer, timeout_s: float, max_records: int) -> list[ConsumerRecord]:
+    """Poll, and skip the records that cannot be read. Standard error names their offsets and the reason."""
+    while True:
+        try:
+            return await consumer.poll(timeout_s, max_records)
+        except UnreadableRecordsError as error:
+            offsets = f"{error.offset} to {error.next_offset - 1} of {error.topic}-{error.partition}"
+            echo(f"ottla: skipped the offsets {offsets}, which cannot be read: {error.reason}", err=True)
+            consumer.seek((error.topic, error.partition), error.next_offset)
+
+
 async def read_with_group(
     bootstrap: str,
     topic: str,
@@ -51,12 +63,12 @@ async def read_with_group(
     ) as consumer:
         await consumer.subscribe([topic])
         left = max_messages
-        async for record in consumer:
-            if wanted(record):
-                show(record)
-                left = None if left is None else left - 1
-            if left == 0:
-                return
+        while left != 0:
+            # One at a time, so that only records that were shown are committed.
+            for record in await poll_readable(consumer, FOREVER_S, 1):
+                if wanted(record):
+                    show(record)
+                    left = None if left is None else left - 1
 
 
 async def read(
@@ -88,7 +100,7 @@ async def read(
         while left is None or left > 0:
             if exit_at_end and _at_end(consumer, begins, ends):
                 return
-            for record in await consumer.poll(POLL_S, 500 if left is None else min(500, left)):
+            for record in await poll_readable(consumer, POLL_S, 500 if left is None else min(500, left)):
                 if wanted(record) and left != 0:
                     show(record)
                     left = None if left is None else left - 1

@@ -61,7 +61,8 @@ class Consumer:
         """`auto_offset_reset`: where to start when the group has no committed position or the position is no longer in
         the log. `max_buffer_bytes`: the maximum size of the buffered records of each broker. `isolation_level`:
         "read_uncommitted" also returns the records of open and aborted transactions. `resolve_claim_checks`: False
-        returns the claim checks of large values, instead of downloading the values.
+        returns the claim checks of large values, instead of downloading the values. So does a consumer without
+        `claim.check.url`, with a warning.
 
         The settings for groups have Kafka's names and meanings. `group_instance_id` makes a static member, which may be
         absent for the session timeout without a rebalance. `group_remote_assignor` (uniform or range) selects how the
@@ -151,6 +152,11 @@ class Consumer:
             return False
         member = self._group.membership
         return time.perf_counter() - member.confirmed_s < member.settings.session_timeout_ms / 1000
+
+    def with_placeholders(self) -> Self:
+        """Internal: let this consumer return a placeholder for a batch that cannot be decoded, instead of raising."""
+        self._reader.returns_placeholders = True
+        return self
 
     async def start(self) -> Self:
         """Start the consumer. Raises NoBrokerError when no bootstrap address answers within `max_block_s`."""

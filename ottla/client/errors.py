@@ -162,6 +162,10 @@ class ClaimCheckError(ClientError):
         self.code = ErrorCode.KAFKA_STORAGE_ERROR if retriable else ErrorCode.INVALID_RECORD
 
 
+class NoValueStoreError(ClaimCheckError):
+    """A record has a claim check, and the client has no `claim.check.url`."""
+
+
 class NoPartitionError(ClientError):
     """The topic has no partition with that number."""
 
@@ -198,6 +202,7 @@ class UnreadableRecordsError(ClientError):
         self.partition = partition
         self.offset = offset
         self.next_offset = next_offset
+        self.reason = why
 
 
 class NotMemberError(ClientError):

@@ -1,6 +1,7 @@
 """Finds and restores stray logs: records of partitions whose metadata was lost, and truncated records."""
 
 import asyncio
+import logging
 from collections.abc import AsyncIterator, Iterable, Sequence
 from typing import NamedTuple
 
@@ -9,12 +10,19 @@ from ottla.client.errors import BrokerError, ClientError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.repair import describe_log_dirs
+from ottla.clock import wall_ms
 from ottla.errors import ErrorCode, OttlaError
-from ottla.records.batch import iter_headers
-from ottla.records.record import Record, decode_batch
+from ottla.records.batch import NO_TIMESTAMP, iter_headers
+from ottla.records.placeholders import decode_with_placeholders
+from ottla.records.record import Record
 from ottla.records.stream import end_offset
 from ottla.records.transactions import AbortedBatches, AbortedTransaction, marker_at
 from ottla.v1 import admin_pb2 as pb
+
+log = logging.getLogger("ottla")
+
+DELIVERY_MS = 10_000
+"""How much older a record may be when the leader checks its timestamp."""
 
 
 class StrayLogCopy(NamedTuple):
@@ -65,8 +73,7 @@ def copies_to_restore(copies: Iterable[StrayLogCopy]) -> dict[int, list[StrayLog
 
 
 def _rank(copy: StrayLogCopy) -> tuple[bool, int, int, int]:
-    log = copy.log
-    return not log.error, log.latest_leader_epoch, log.log_end_offset, -copy.node_id
+    return not copy.log.error, copy.log.latest_leader_epoch, copy.log.log_end_offset, -copy.node_id
 
 
 async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], target: str, *, append: bool) -> int:
@@ -78,7 +85,7 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
     chosen = copies_to_restore(copies)
     async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
         await prepare_target(admin, target, max(chosen) + 1, append=append)
-        count = 0
+        count, limits_ms = 0, await _timestamp_limits(admin, target)
         try:
             for number, sources in chosen.items():
                 async for records in unique_records(admin, sources):
@@ -89,7 +96,7 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
                             key=each.key,
                             partition=number,
                             headers=each.headers,
-                            timestamp_ms=each.timestamp_ms,
+                            timestamp_ms=_restored_timestamp(each, *limits_ms),
                         )
                         for each in records
                     ]
@@ -101,6 +108,20 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
                 f"the records in {target} before you try again"
             ) from error
     return count
+
+
+async def _timestamp_limits(admin: Admin, topic: str) -> tuple[int, int]:
+    """Return how far in the past and in the future a producer's timestamp may be, in milliseconds."""
+    settings = {entry.name: entry.value for entry in await admin.topic_configs(topic)}
+    return int(settings["message.timestamp.before.max.ms"]), int(settings["message.timestamp.after.max.ms"])
+
+
+def _restored_timestamp(record: Record, before_ms: int, after_ms: int) -> int:
+    """Return a record's timestamp, or none if the topic would refuse it, which would end the restore."""
+    if record.timestamp_ms == NO_TIMESTAMP or DELIVERY_MS - before_ms <= record.timestamp_ms - wall_ms() <= after_ms:
+        return record.timestamp_ms
+    log.warning("the record from offset %d loses its timestamp %d: the topic refuses it", *record[:2])
+    return NO_TIMESTAMP
 
 
 async def prepare_target(admin: Admin, target: str, partitions: int, *, append: bool) -> None:
@@ -131,7 +152,7 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
     """Yield the records of one partition's copies in pages, each once: leader epoch and offset identify a record."""
     seen: dict[int, list[range]] = {}
     for copy in copies:
-        offset = copy.log.log_start_offset
+        offset, where = copy.log.log_start_offset, f"{copy.log.topic}-{copy.log.partition}"
         aborted = await _aborted_batches(admin, copy)
         by_epoch: dict[int, range] = {}
         while data := await admin.read_stray_log(copy.node_id, copy.log.folder, offset):
@@ -141,7 +162,7 @@ async def unique_records(admin: Admin, copies: Sequence[StrayLogCopy]) -> AsyncI
                 if not header.is_control and header not in aborted:
                     records += [
                         record
-                        for record in decode_batch(data, position)
+                        for record in decode_with_placeholders(data[position : position + header.size], where)
                         if record.offset >= offset
                         and not any(record.offset in offsets for offsets in seen.get(epoch, ()))
                     ]

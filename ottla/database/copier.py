@@ -34,7 +34,7 @@ class Copier:
 
     async def _copy(self) -> None:
         position = await self._dead_letters.position(self._group)
-        async with Consumer(self._bootstrap, resolve_claim_checks=False) as consumer:
+        async with Consumer(self._bootstrap, resolve_claim_checks=False).with_placeholders() as consumer:
             consumer.assign([(self._topic, 0)], start=position)
             while True:
                 records = await consumer.poll(FOREVER_S)

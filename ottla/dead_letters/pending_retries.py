@@ -15,10 +15,9 @@ from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, Attempts
-from ottla.retries.core.header_escapes import unescape
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.core.redrive import Redrive
-from ottla.retries.core.retry_log_records import read
+from ottla.retries.core.retry_log_records import original, read
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.ports import Logs, RecordGoneError
 
@@ -114,7 +113,7 @@ class PendingRetries:
         found = await self._logs.read(topic, 0 if among_dead_letters else retry.where.partition, at)
         if not found or found[0].offset != at:
             raise RecordGoneError(f"record {retry.offset} of {retry.where.topic} no longer waits for a retry")
-        return found[0]._replace(headers=unescape(found[0].headers))
+        return original(found[0])
 
     async def retry_now(self, retries: Iterable[PendingRetry]) -> None:
         """Have records retried at once, also during an outage."""

@@ -3,8 +3,10 @@
     length varint | attributes 1 | timestamp delta varlong | offset delta varint
     | key length varint, key | value length varint, value | headers count varint, (key, value)...
 
-Varints are zigzag. The broker decodes records only where it must, as in compaction: produce, fetch and replication need
-only the batch's header.
+Varints are zigzag. Timestamps wrap around at 64 bits, as in Java, because a producer can choose any delta.
+
+The broker decodes records only where it must, as in compaction: produce, fetch and replication need only the batch's
+header.
 """
 
 from collections.abc import Iterator, Sequence
@@ -46,7 +48,14 @@ class Record(NamedTuple):
     headers: tuple[Header, ...]
 
 
+def _wrapped(number: int) -> int:
+    """Return the signed 64-bit number that has the same low bits."""
+    return (number + 2**63) % 2**64 - 2**63
+
+
 def _varint(number: int) -> bytes:
+    if number.bit_length() > 63:
+        number = _wrapped(number)
     zigzag = (number << 1) ^ (number >> 63)
     out = bytearray()
     while zigzag > 0x7F:
@@ -242,7 +251,7 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
     position, before, size, new = 0, -1, len(data), tuple.__new__
-    are_counted = _are_counted(header, honest=False)
+    are_counted, last_place = _are_counted(header, honest=False), header.records_count - 1
     short, one_byte = _short_varints(), _short_varints()[0]
     try:
         for place in range(header.records_count):
@@ -289,6 +298,11 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
                 raise InvalidRecordError(f"a record claims offset delta {offset} after {before}")
             before = offset
             when = base_timestamp + delta if stamped is None else stamped
+            if when.bit_length() > 63:
+                when = _wrapped(when)
+            if place == last_place:
+                # The error must come before the last record, so that it has an offset to which it belongs.
+                _check_end(header, data, position)
             # This is what Record(...) does, in a third of the time.
             yield new(Record, (base_offset + offset, when, key, value, headers))
     except IndexError:
@@ -347,7 +361,7 @@ def keyed_records(header: BatchHeader, data: bytes, *, honest: bool = False) -> 
                 raise InvalidRecordError(f"a record claims offset delta {offset} after {before}")
             before = offset
             when = base_timestamp + delta if stamped is None else stamped
-            yield base_offset + offset, key, size >= 0, when, end
+            yield base_offset + offset, key, size >= 0, _wrapped(when) if when.bit_length() > 63 else when, end
     except IndexError:
         raise _cut_off(header) from None
     _check_end(header, data, position)
@@ -419,8 +433,6 @@ def _read_headers(data: bytes, position: int, end: int) -> tuple[tuple[Header, .
     for _ in range(count):
         name, position = _read_bytes(data, position, end)
         value, position = _read_bytes(data, position, end)
-        try:
-            headers.append(((name or b"").decode(), value))
-        except UnicodeDecodeError as error:
-            raise InvalidRecordError(f"a header's key is not UTF-8: {error}") from error
+        # Kafka accepts names that are not UTF-8. Unlike replacement characters, escapes keep their bytes known.
+        headers.append(((name or b"").decode("utf-8", "backslashreplace"), value))
     return tuple(headers), position

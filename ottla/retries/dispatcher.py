@@ -6,6 +6,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
+from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
@@ -91,7 +92,7 @@ class Dispatcher:
         self._dead_letters = dead_letters
         self._positions = positions
         self._clock = clock
-        self._retry_log = RetryLog(logs, topic_names.retry_log(source.group, source.topic), source.partition)
+        self._retry_log = RetryLog(logs, topic_names.retry_log(source.group, source.topic), source.partition, clock)
         self._engine = RetryEngine(settings.retry, RetryLogState(), 0, "", settings.limits)
         self.buffered = BufferedRecords()
         self.has_memory = True
@@ -235,6 +236,13 @@ class Dispatcher:
             self.buffered.release((run.offset,))
             self._signal_change()
         return True
+
+    def give_up_placeholder(self, record: Record) -> bool:
+        """End a call with a dead letter if its record stands for an undecodable batch. Returns whether it does."""
+        reason = placeholder_reason(str(self.source), record)
+        if reason is not None:
+            self.failed(record.offset, FailureReason(message=reason, non_retryable=True), Failure(non_retryable=True))
+        return reason is not None
 
     def failed(self, offset: int, reason: FailureReason, failure: Failure) -> int | None:
         """Report that handling a record failed. Returns when the next attempt is due, None if the record is given

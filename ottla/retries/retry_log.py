@@ -6,21 +6,24 @@ from collections.abc import Awaitable, Sequence
 
 import msgspec
 
+from ottla.records.batch import NO_TIMESTAMP
 from ottla.records.record import Record
-from ottla.retries.core.header_escapes import escape, unescape
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.redrive import read as read_redrive
-from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, read
+from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType, copy_headers, original, read
 from ottla.retries.core.retry_log_state import RetryLogState
-from ottla.retries.ports import FencedError, Logs, NewRecord
+from ottla.retries.ports import DueClock, FencedError, Logs, NewRecord
 from ottla.retries.record_lookup import RecordLookup
+
+CLOCK_SKEW_MS = 60_000
 
 
 class RetryLog:
     """Belongs to the owner of the source's partition from `claim` on, until another member claims it."""
 
-    def __init__(self, logs: Logs, topic: str, partition: int) -> None:
+    def __init__(self, logs: Logs, topic: str, partition: int, clock: DueClock) -> None:
         self._logs = logs
+        self._clock = clock
         self._topic = topic
         self._partition = partition
         self._copies = RecordLookup(logs, topic, partition)
@@ -95,13 +98,15 @@ class RetryLog:
         headers = mark._replace(claim=self._claimed_at, how=mark.how or self._member).headers()
         new = NewRecord(key, value, headers)
         if record is not None:
-            new = NewRecord(record.key, record.value, [*headers, *escape(record.headers)], record.timestamp_ms)
+            # Release 0.1.0 needs the original timestamp here. But a node refuses a whole batch for an implausible one.
+            is_plausible = NO_TIMESTAMP <= record.timestamp_ms <= self._clock.now_ms() + CLOCK_SKEW_MS
+            timestamp_ms = record.timestamp_ms if is_plausible else None
+            new = NewRecord(record.key, record.value, [*headers, *copy_headers(record)], timestamp_ms)
         return await self._logs.send(self._topic, self._partition, new)
 
     async def record(self, at: int) -> Record:
         """Return a record that waits here, as it was in the source except for its offset. Raises RecordGoneError."""
-        found = await self._copies.record(at)
-        return found._replace(headers=unescape(found.headers))
+        return original(await self._copies.record(at))
 
     async def redriven(self) -> tuple[bytes | None, Redrive]:
         """Wait for the next dead letters that a user redrives, and return them with their key. Raises FencedError."""

@@ -192,16 +192,19 @@ def _weight(record: Record) -> int:
 
 
 def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
-    """Write a record into a response. text: keys and values as strings, if they are valid UTF-8."""
+    """Write a record into a response. text: keys and values as strings, if they are valid UTF-8.
+
+    Empty ones stay bytes, because only those fields tell empty from null.
+    """
     message.offset = record.offset
     message.timestamp_ms = record.timestamp_ms
     if record.key is not None:
-        if text and (as_text := _text(record.key)) is not None:
+        if text and (as_text := _text(record.key)):
             message.key_text = as_text
         else:
             message.key = record.key
     if record.value is not None:
-        if text and (as_text := _text(record.value)) is not None:
+        if text and (as_text := _text(record.value)):
             message.value_text = as_text
         else:
             message.value = record.value

@@ -1,16 +1,15 @@
 """Reads records from batches in small portions, because a small batch can contain a million records."""
 
-import logging
 from collections.abc import Iterator
 from itertools import islice
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cpu_threads import run_in_cpu_thread
-from ottla.records.batch import BatchHeader, iter_headers
+from ottla.records.batch import BatchHeader, iter_headers, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression
-from ottla.records.record import UNREADABLE, Record, decode_batch
+from ottla.records.placeholders import placeholder
+from ottla.records.record import UNREADABLE, Record, unpack
 
 MAX_RECORDS_PER_STEP = 500
 """Records per portion: two or three milliseconds on the event loop, including their processing."""
@@ -19,20 +18,22 @@ MAX_BATCHES_PER_STEP = 50
 
 
 class BatchUnpacker:
-    """Decodes batches. Unreadable ones are skipped, because they contain nothing to deliver."""
+    """Decodes batches. One that cannot be decoded yields its placeholder."""
 
-    def __init__(self, batches: Buffer, offset: int, where: str, lines: RateLimitedLogger) -> None:
-        """offset: earlier records are skipped. where: the partition, for messages written to `lines`."""
+    def __init__(self, batches: Buffer, offset: int, where: str) -> None:
+        """offset: earlier records are skipped. where: the partition, such as orders-0."""
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
         self._offset = offset
         self._where = where
-        self._lines = lines
         self._records: Iterator[Record] = iter(())
-        self._header: BatchHeader | None = None
+        self._open_batch: tuple[BatchHeader, memoryview]
 
     async def next(self) -> list[Record]:
-        """Return the next records, from as many batches as needed, or none at the end."""
+        """Return the next records, from as many batches as needed, or none at the end.
+
+        Raises CorruptBatchError for a wrong checksum.
+        """
         found: list[Record] = []
         opened, yield_budget = 0, YieldBudget()
         while len(found) < MAX_RECORDS_PER_STEP and not (found and opened >= MAX_BATCHES_PER_STEP):
@@ -58,30 +59,19 @@ class BatchUnpacker:
             for each in islice(self._records, most):
                 taken.append(each)  # noqa: PERF402 - records before an unreadable one are kept
         except UNREADABLE as error:
-            self._log_skipped(error)
+            taken.append(placeholder(self._where, *self._open_batch, error))
             self._records = iter(())
         return taken
 
     async def _open(self, position: int, header: BatchHeader) -> None:
-        self._header = header
         if header.is_control or header.last_offset < self._offset:
             return
+        batch = self._batches[position : position + header.size]
+        self._open_batch = validate_batch(batch), batch
         try:
             if header.compression == Compression.NONE:
-                self._records = decode_batch(self._batches, position)
+                self._records = unpack(header, batch)
             else:
-                self._records = await run_in_cpu_thread(decode_batch, self._batches, position)
+                self._records = await run_in_cpu_thread(unpack, header, batch)
         except UNREADABLE as error:
-            self._log_skipped(error)
-
-    def _log_skipped(self, error: Exception) -> None:
-        assert self._header is not None
-        # Every consumer that reads the batch reports it, so `lines` limits the repetitions.
-        self._lines.write(
-            logging.WARNING,
-            "records cannot be read and are skipped",
-            partition=self._where,
-            first_offset=self._header.base_offset,
-            next_offset=self._header.next_offset,
-            reason=str(error),
-        )
+            self._records = iter((placeholder(self._where, header, batch, error),))

@@ -26,7 +26,7 @@ log = get_logger("consumers")
 
 READ_AHEAD_RECORDS = 100
 """With this many undelivered records in memory, more are read only when none of them may be delivered."""
-MAX_EXPIRED_PER_STEP = 100
+MAX_WITHHELD_PER_STEP = 100
 REJECTED = FailureReason(message="rejected by its consumer", non_retryable=True)
 NACKED = FailureReason(message="not acknowledged by its consumer")
 
@@ -143,9 +143,9 @@ class InFlightRecords:
         return deliveries
 
     def _begin_calls(self) -> Iterator[tuple[HandlerCall, Record]]:
-        expired = 0
-        # Each expired record wakes this partition again, so it may stop after some.
-        while not self._closed and expired < MAX_EXPIRED_PER_STEP:
+        withheld = 0
+        # Each record that is not delivered wakes this partition again, so it may stop after some.
+        while not self._closed and withheld < MAX_WITHHELD_PER_STEP:
             if self._fetched:
                 run, record = self._fetched.popleft()
             elif (call := self.dispatcher.begin_call()) is None:
@@ -163,7 +163,9 @@ class InFlightRecords:
             if record.headers and self.dispatcher.expire(record, run):
                 self.dispatcher.lines.write(logging.INFO, "the record at %d has expired", run.offset)
                 self._queue.counters.expired += 1
-                expired += 1
+                withheld += 1
+            elif record.headers and self.dispatcher.give_up_placeholder(record):
+                withheld += 1
             else:
                 yield run, record
 

@@ -43,7 +43,7 @@ class NodeLogReader:
         self._next = start
         self.position = start or 0
         """All records before this offset were returned."""
-        self._unpacking = BatchUnpacker(b"", 0, "", dependencies.lines)
+        self._unpacking = BatchUnpacker(b"", 0, "")
         self._moved = asyncio.Event()
         self._due: Due = {}
 
@@ -75,13 +75,13 @@ class NodeLogReader:
                 continue
             if len(batches):
                 where = f"{self._topic}-{self._partition}"
-                self._unpacking = BatchUnpacker(batches, self._next, where, self._node.lines)
+                self._unpacking = BatchUnpacker(batches, self._next, where)
                 self._next = following
 
     def rewind(self, offset: int) -> None:
         """Drop what was read from this offset on, and read it again later."""
         self.position = self._next = offset
-        self._unpacking = BatchUnpacker(b"", 0, "", self._node.lines)
+        self._unpacking = BatchUnpacker(b"", 0, "")
 
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""

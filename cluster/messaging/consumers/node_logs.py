@@ -85,7 +85,7 @@ class NodeLogs:
                     raise RecordGoneError(str(error)) from error
                 raise
             where = f"{topic}-{partition}"
-            found = await BatchUnpacker(reply.batches, offset, where, self._node.lines).next()
+            found = await BatchUnpacker(reply.batches, offset, where).next()
             if found or not reply.batches:
                 return found
             offset = reply.next_offset

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from ottla.app.handlers.cancellation import must_end
 from ottla.app.handlers.errors import DeadLetter, Drop, RetryLater
 from ottla.app.handlers.user_trace import user_trace
-from ottla.client.errors import ClaimCheckError
+from ottla.client.errors import ClaimCheckError, NoValueStoreError
 from ottla.clock import IS_SIMULATED
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason
@@ -38,7 +38,7 @@ def failure(error: BaseException, retry: Retry) -> Failure:
     not retryable, the record is not, and the longest requested delay counts.
     """
     found = list(_leaves(error))
-    if any(isinstance(each, (DeadLetter, *retry.non_retryable)) for each in found):
+    if any(isinstance(each, (DeadLetter, NoValueStoreError, *retry.non_retryable)) for each in found):
         return Failure(non_retryable=True)
     if any(isinstance(each, PayloadError | ClaimCheckError) and not each.retriable for each in found):
         return Failure(undecodable=True)

@@ -60,7 +60,7 @@ def shown(value: bytes | None) -> str:
         return _hexadecimal(value)
     try:
         return msgspec.json.format(text, indent=2)
-    except msgspec.DecodeError:
+    except (msgspec.DecodeError, RecursionError):
         return text if all(each.isprintable() or each.isspace() for each in text) else _hexadecimal(value)
 
 
@@ -91,8 +91,11 @@ def _place(entry: DeadLetterEntry) -> str:
 
 
 def as_time(since_1970_ms: int) -> str:
-    """Format a time in the local time zone."""
-    return f"{datetime.fromtimestamp(since_1970_ms // 1000, UTC).astimezone():%Y-%m-%dT%H:%M:%S}"
+    """Format a time in the local time zone. A record's timestamp may be beyond all dates; it then stays a number."""
+    try:
+        return f"{datetime.fromtimestamp(since_1970_ms // 1000, UTC).astimezone():%Y-%m-%dT%H:%M:%S}"
+    except (ValueError, OverflowError, OSError):
+        return str(since_1970_ms)
 
 
 def key_text(data: bytes | None) -> str:

@@ -91,6 +91,7 @@ def kafka_console_consumer(context: typer.Context) -> None:
 
 
 async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> int:
+    from ottla.cli.reading import poll_readable
     from ottla.client.consumer import Consumer
     from ottla.client.security.client_config import has_claim_check_url
 
@@ -103,7 +104,7 @@ async def _consume(listeners: str, asked: argparse.Namespace, settings: Any) -> 
             timeout_s = asked.timeout_ms / 1000 if asked.timeout_ms else 3600.0
             while asked.max_messages is None or count < asked.max_messages:
                 room = 500 if asked.max_messages is None else asked.max_messages - count
-                records = await consumer.poll(timeout_s, min(room, 500))
+                records = await poll_readable(consumer, timeout_s, min(room, 500))
                 if not records and asked.timeout_ms:
                     break
                 for record in records:

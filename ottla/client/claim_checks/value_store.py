@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from ottla.client.claim_checks.claim_check import HEADER, VERSION, ClaimCheck, ValueAndHeaders, accepted_claim_check
-from ottla.client.errors import ClaimCheckError, RecordTooLargeError
+from ottla.client.errors import ClaimCheckError, NoValueStoreError, RecordTooLargeError
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.client_settings import ClaimCheckSettings, ClientConfigError
 from ottla.cpu_threads import run_in_cpu_thread
@@ -50,7 +50,9 @@ class ValueStore:
     def accept(self, topic: str, record: ValueAndHeaders) -> ClaimCheck:
         """Return the claim check of a record for which `has_claim_check` is true. Raises ClaimCheckError."""
         if self._objects is None:
-            raise ClaimCheckError("the value is in an object store: set claim.check.url in the client's configuration")
+            raise NoValueStoreError(
+                "the value is in an object store: set claim.check.url in the client's configuration"
+            )
         try:
             return accepted_claim_check(topic, record, self.max_bytes)
         except (ValueError, msgspec.DecodeError, UnknownFormatError) as error:

@@ -30,6 +30,7 @@ from ottla.client.fetching.value_download import ValueDownload
 from ottla.client.offsets import IsolationLevel, OffsetSpec, find_offsets
 from ottla.client.records import ConsumerRecord, OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
+from ottla.records.placeholders import decode_with_placeholders
 from ottla.records.record import Record
 from ottla.records.stream import UnreadableBatchError, decode_batches
 from ottla.retries.outage import Outage
@@ -103,6 +104,7 @@ class PartitionReader:
         self._rng = rng
         self._committed = committed
         self.isolation_level: IsolationLevel = isolation_level
+        self.returns_placeholders = False
         self.uncommitted = UncommittedRecords()
         self._links: dict[int, FetchLink] = {}
         self._chunks: deque[_Chunk] = deque()
@@ -317,7 +319,10 @@ class PartitionReader:
         ends_at_stable = self.isolation_level == "read_committed" and update.HasField("last_stable_offset")
         position.end_offset = update.last_stable_offset if ends_at_stable else update.high_watermark
         if size:
-            records = decode_batches(update.batches)
+            if self.returns_placeholders:
+                records = decode_with_placeholders(update.batches, f"{where.topic}-{where.partition}")
+            else:
+                records = decode_batches(update.batches)
             self._chunks.append(_Chunk(where, link, update.subscription_id, size, records, update.next_offset))
             self.arrived.set()
 

@@ -5,18 +5,21 @@ from ottla.client.errors import BrokerError, NoBrokerError
 from ottla.client.offsets import ISOLATION_LEVELS, IsolationLevel
 from ottla.client.records import TopicPartition
 from ottla.client.retrying import retry_while_unavailable
+from ottla.records.placeholders import decode_with_placeholders
 from ottla.records.record import Record
-from ottla.records.stream import decode_batches, end_offset
+from ottla.records.stream import end_offset
 from ottla.v1 import log_pb2 as pb
 
 
 async def fetch_once(view: ClusterView, where: TopicPartition, offset: int, max_bytes: int) -> list[Record]:
-    """Return records from an offset on, up to `max_bytes` but at least one batch; none at the end.
+    """Return records from an offset on, up to `max_bytes` but at least one batch; none at the end. A batch that
+    cannot be decoded yields its placeholder.
 
     Raises BrokerError, or NoBrokerError if the leader does not respond for some seconds.
     """
     while batches := (await fetch_batches(view, where, offset, max_bytes, "read_committed")).batches:
-        if records := [record for record in decode_batches(batches) if record.offset >= offset]:
+        decoded = decode_with_placeholders(batches, f"{where.topic}-{where.partition}")
+        if records := [record for record in decoded if record.offset >= offset]:
             return records
         # Markers and aborted records are not the end of the log.
         offset = end_offset(batches)

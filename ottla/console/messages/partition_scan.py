@@ -101,6 +101,7 @@ class PartitionScan(ABC):
                     return
                 if record.offset >= offset:
                     yield record
+                    offset = record.offset + 1
         except UnreadableBatchError as error:
             self._fetched_end = error.next_offset
             count = max(min(error.next_offset, self._end) - max(error.first_offset, offset), 0)

@@ -148,7 +148,7 @@ def decision_headers(
 ) -> list[Header]:
     """Return the headers of a decision about dead letters. headers, timestamp_ms: those of the edited record."""
     numbers = ",".join(map(str, about)).encode()
-    stamp = [] if timestamp_ms < 0 else [(TIMESTAMP, str(timestamp_ms).encode())]
+    stamp = [] if timestamp_ms == -1 else [(TIMESTAMP, str(timestamp_ms).encode())]
     return [(DECISION, verdict.encode()), (ABOUT, numbers), *stamp, VERSION, *escape(headers)]
 
 

@@ -5,15 +5,20 @@ written under, and counts only if that is the latest claim before it: so the log
 the partition.
 """
 
+import re
 from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
 from ottla import formats
-from ottla.records.record import Header
+from ottla.records.record import Header, Record
 from ottla.retries.core.attempts import NOT_YET, Attempts
+from ottla.retries.core.header_escapes import escape, unescape
 
 PREFIX = "ottla-retry-"
+TIMESTAMP = f"{PREFIX}timestamp"
+"""The timestamp that a copied record has in its source."""
+_INTEGER = re.compile(rb"-?\d{1,19}")
 FROM_SOURCE = -1
 """Stands for the number of a dead letter if the record came from the source and was not given up since."""
 
@@ -110,6 +115,18 @@ def attempt_mark(kind: RetryRecordType, offset: int, dead_letter: int, tries: At
         proven=int(tries.proven),
         reason=tries.reason,
     )
+
+
+def copy_headers(record: Record) -> list[Header]:
+    """Return the headers that a copy needs for `original`."""
+    return [(TIMESTAMP, b"%d" % record.timestamp_ms), *escape(record.headers)]
+
+
+def original(copy: Record) -> Record:
+    """Return a copy as it was in the source, except for its offset."""
+    text = dict(copy.headers).get(TIMESTAMP) or b""
+    timestamp_ms = int(text) if _INTEGER.fullmatch(text) and -(2**63) <= int(text) < 2**63 else copy.timestamp_ms
+    return copy._replace(timestamp_ms=timestamp_ms, headers=unescape(copy.headers))
 
 
 def read(headers: Sequence[Header]) -> RetryLogRecord | None:

@@ -10,7 +10,8 @@ from ottla.kraft.metadata.config_definitions import BROKER_KEYS, THROTTLED_REPLI
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.effective_config import ConfigLayers, topic_resource
 from ottla.kraft.metadata.kafka_topic_settings import KAFKA_TOPIC_KEYS
-from ottla.storage.log_config import LogConfig
+from ottla.retries import topic_names
+from ottla.storage.log_config import INT64_MAX, LogConfig
 from tests.kraft.metadata.lab import Lab
 
 # These settings affect the controller and the leader's state, not the log.
@@ -89,3 +90,9 @@ def test_a_settings_change_reaches_a_cached_topic() -> None:
     lab.configure(topic_resource("t"), {"retention.ms": "5", "min.insync.replicas": "2"})
     after = settings.of("t", lab.image)
     assert (after.log.retention_ms, after.min_insync_replicas) == (5, 2)
+
+
+def test_a_retry_log_accepts_copies_of_records_of_any_age() -> None:
+    lab, name = Lab(1), topic_names.retry_log("shop", "orders")
+    lab.create(name, (1,), configs={"message.timestamp.before.max.ms": "1000"})
+    assert TopicSettings(1, {}).of(name, lab.image).log.message_timestamp_before_max_ms == INT64_MAX

@@ -121,10 +121,12 @@ def test_an_outage_skips_nothing(config: ottla.ClientConfig, topic: str, monkeyp
         assert [record.value for _ in range(2) for record in consumer.poll(LIMIT_S)] == [LARGE, LARGE[::-1]]
 
 
-def test_a_consumer_without_the_setting_fails(config: ottla.ClientConfig, topic: str) -> None:
-    send(config, topic, LARGE)
-    with pytest.raises(ottla.UnreadableRecordsError, match=r"set claim\.check\.url"):
-        read(config.bootstrap, topic, 1)
+def test_a_consumer_without_the_setting_gets_claim_checks_and_one_warning(
+    config: ottla.ClientConfig, topic: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    send(config, topic, LARGE, LARGE)
+    assert [has_claim_check(record) for record in read(config.bootstrap, topic, 2)] == [True, True]
+    assert caplog.text.count("set claim.check.url") == 1
 
 
 def forged(key: str, size: object = 1, headers: Any = (VERSION,)) -> Record:

@@ -6,12 +6,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.messaging.consumers import batch_unpacker
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
-from ottla.node_log import get_logger
+from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
+from ottla.records.errors import CorruptBatchError
+from ottla.records.placeholders import placeholder_reason
 from ottla.records.record import encode_batch
+from tests.storage.poison import UNDECODABLE
 
 MAX_RECORDS_PER_STEP, MAX_BATCHES_PER_STEP = 5, 3
 
@@ -28,7 +30,7 @@ def batches(sizes: list[int], compression: Compression = Compression.NONE) -> by
 
 async def unpacked(data: bytes, offset: int) -> list[list[int]]:
     """Return the offsets of the records, grouped as the unpacker returns them."""
-    taking, found = BatchUnpacker(data, offset, "t-0", RateLimitedLogger(get_logger("test"))), []
+    taking, found = BatchUnpacker(data, offset, "t-0"), []
     while records := await taking.next():
         assert all(each.value == b"%d" % each.offset for each in records)
         found.append([each.offset for each in records])
@@ -52,8 +54,18 @@ def test_small_batches_come_together() -> None:
     assert len(found) == 3
 
 
-def test_an_unreadable_batch_does_not_block_others() -> None:
-    first, second, third = (bytearray(batches([3])) for _ in range(3))
-    second[-1] ^= 1
-    found = asyncio.run(unpacked(bytes(first + second + third), 0))
-    assert found == [[0, 1, 2, 0, 1, 2]]
+def test_a_wrong_checksum_is_an_error_because_another_read_may_succeed() -> None:
+    damaged = bytearray(batches([3]))
+    damaged[-1] ^= 1
+    with pytest.raises(CorruptBatchError):
+        asyncio.run(unpacked(bytes(damaged), 0))
+
+
+@pytest.mark.parametrize("shape", UNDECODABLE)
+def test_a_reader_that_starts_inside_an_undecodable_batch_gets_its_placeholder(shape: str) -> None:
+    batch = UNDECODABLE[shape]
+    (record,) = asyncio.run(BatchUnpacker(batch, parse_header(batch).last_offset, "t-0").next())
+    assert record.value == batch
+    assert placeholder_reason("t-0", record)
+    assert not placeholder_reason("g.dead-letters-0", record)
+    assert not placeholder_reason("t-0", record._replace(value=b"edited"))
