@@ -2,12 +2,17 @@
 
 from collections.abc import Sequence
 from time import perf_counter_ns
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from ottla.records.buffer import Buffer
 
-if TYPE_CHECKING:
-    from ottla.cluster.listeners.kafka.connection import KafkaConnection
+
+class _Connection(Protocol):
+    def record_duration(self, api_key: int, duration_ns: int) -> None: ...
+
+    def answered(self) -> None: ...
+
+    def mute(self, seconds: float) -> None: ...
 
 
 class OrderedResponseSlot:
@@ -15,7 +20,7 @@ class OrderedResponseSlot:
 
     __slots__ = ("_began_ns", "_connection", "api_key", "pieces")
 
-    def __init__(self, connection: "KafkaConnection", api_key: int) -> None:
+    def __init__(self, connection: _Connection, api_key: int) -> None:
         self._connection = connection
         self.api_key = api_key
         self._began_ns = perf_counter_ns()

@@ -127,13 +127,15 @@ def test_pipelined_requests_of_all_sizes_arrive_intact(certs: CertificateFolder,
 @LOOPS
 def test_a_response_that_is_not_read_counts_as_unsent(certs: CertificateFolder, loop: Any) -> None:
     async def run() -> None:
-        async with kafka(secured(certs, "KAFKA")) as listener:
-            async with connection(listener.port, client_context(certs.ca)) as (reader, writer):
-                writer.write(framed(b"!"))
-                await until(lambda: listener.unsent.held_bytes)
-                assert listener.unsent.held_bytes > 15_000_000
-                assert len(await frame_from(reader)) == 30_000_000
-                await until(lambda: not listener.unsent.held_bytes)
+        async with (
+            kafka(secured(certs, "KAFKA")) as listener,
+            connection(listener.port, client_context(certs.ca)) as (reader, writer),
+        ):
+            writer.write(framed(b"!"))
+            await until(lambda: listener.unsent.held_bytes)
+            assert listener.unsent.held_bytes > 15_000_000
+            assert len(await frame_from(reader)) == 30_000_000
+            await until(lambda: not listener.unsent.held_bytes)
 
     loop.run(run())
 
