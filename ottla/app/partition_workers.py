@@ -28,6 +28,7 @@ from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.process_calls import ProcessCalls
+from ottla.retries.core.retry_topics import RetryTopicStep
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition
 from ottla.retries.outage import through_outages
 from ottla.retries.partition_worker import PartitionWorker
@@ -56,6 +57,7 @@ class OwnedPartition(NamedTuple):
     lease: PartitionLease
     counts: HandlerCounts
     task: asyncio.Task[None]
+    step: RetryTopicStep | None
 
 
 class PartitionWorkers:
@@ -150,7 +152,7 @@ class PartitionWorkers:
             worker = self._worker(where, takers, lease, state)
             task = asyncio.get_running_loop().create_task(self._run(worker))
             task.add_done_callback(self._ended)
-            self.owned[where] = OwnedPartition(worker, lease, state.counts, task)
+            self.owned[where] = OwnedPartition(worker, lease, state.counts, task, takers[0].settings.step)
         self.ready.set()
 
     def _state(self, takers: Sequence[HandlerSubscription]) -> HandlerState:
@@ -322,7 +324,9 @@ class PartitionWorkers:
         for where, records in found:
             owned = self.owned.get(where)
             if owned is not None:
-                owned.worker.feed(records)
+                own = records if owned.step is None else owned.step.own_records(records, self._group)
+                owned.counts.filtered += len(records) - len(own)
+                owned.worker.feed(own)
         for where, owned in self.owned.items():
             if owned.worker.dispatcher is not None and (position := self._member.position(where)) is not None:
                 owned.worker.dispatcher.skip_to(position)

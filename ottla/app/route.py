@@ -95,7 +95,7 @@ class Route:
         message = as_message(record, dispatcher, run.attempt)
         step = self.settings.step
         if step is not None:
-            message = message._replace(attempt=step.number + 1)
+            message = message._replace(attempt=step.number + 1, main_topic=step.topic if step.number else "")
         running, counts = self.lease.running, self.counts
         running[run.offset] = message
         if run.attempt > 1:
@@ -274,5 +274,5 @@ def as_message(record: Record, dispatcher: Dispatcher, attempt: int) -> Message:
     _, topic, partition = dispatcher.source
     # This is what Message(...) does, in a third of the time.
     return tuple.__new__(
-        Message, (topic, partition, offset, key, value, headers, timestamp_ms, attempt, dispatcher.topic_id)
+        Message, (topic, partition, offset, key, value, headers, timestamp_ms, attempt, dispatcher.topic_id, "")
     )

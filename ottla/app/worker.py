@@ -158,7 +158,7 @@ class GroupWorker:
                 await self._cluster.make_topic(topic_names.schedule(self._group, schedule.name), None)
         for step in steps:
             if step is not None:
-                for suffix in (*step.retry.suffixes[1:], "-dlt"):
+                for suffix in (*step.retry.suffixes[1:], step.retry.dlt_topic_suffix):
                     await self._cluster.make_topic(step.topic + suffix, step.topic)
 
     async def _take_part(self) -> None:

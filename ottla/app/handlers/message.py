@@ -10,7 +10,7 @@ from ottla.retries.core.message_id import message_id
 class Message(NamedTuple):
     """A record with its metadata. value: the undecoded value. attempt: the number of this call of the handler.
 
-    topic_id: changes when the topic is recreated.
+    topic_id: changes when the topic is recreated. main_topic: in a retry topic, the topic that it belongs to.
     """
 
     topic: str
@@ -22,6 +22,7 @@ class Message(NamedTuple):
     timestamp_ms: int
     attempt: int
     topic_id: str = ""
+    main_topic: str = ""
 
     @property
     def id(self) -> str:
@@ -29,7 +30,7 @@ class Message(NamedTuple):
         both records if an outbox has sent the message twice. Pass it to services that accept an idempotency key.
         """
         position = RecordOrigin(self.topic, self.partition, self.offset, self.timestamp_ms, "", self.topic_id)
-        return message_id(position, self.headers)
+        return message_id(position, self.headers, self.main_topic)
 
     def header(self, name: str) -> bytes | None:
         """Return the last header with this name, or None."""

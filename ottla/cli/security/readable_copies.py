@@ -1,6 +1,7 @@
 """Finds the retry logs and dead letters in which a principal can read records of a topic that it may not read."""
 
 import shlex
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 from ottla.client.security.acl_roles import TOPIC
@@ -30,7 +31,7 @@ async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
     is_prefix = denied.pattern_type == pb.ACL_PATTERN_TYPE_PREFIXED
     copies: set[str] = set()
     for source in [topic for topic in topics if topic.startswith(name)] if is_prefix else [name]:
-        copies.update(topic_names.copies_of(source, topics), (it for it in topics if is_retry_topic_of(it, source)))
+        copies.update(topic_names.copies_of(source, topics), _retry_topics(source, topics))
     readable = [
         copy
         for copy in sorted(copies)[:COPIES_MAX]
@@ -52,3 +53,11 @@ async def warnings(admin: "Admin", denied: pb.Acl) -> list[str]:
             f"begins to handle {name}. An ACL cannot match the end of a name: allow only the topics that it needs"
         )
     return lines
+
+
+def _retry_topics(source: str, topics: Collection[str]) -> list[str]:
+    """Return the retry topics of a topic. `orders-eu-dlt` belongs to `orders-eu` if that exists, else to `orders`."""
+    longer = [topic for topic in topics if topic.startswith(source) and topic != source]
+    retry_topics = [topic for topic in longer if is_retry_topic_of(topic, source)]
+    others = [topic for topic in longer if not is_retry_topic_of(topic, source)]
+    return [topic for topic in retry_topics if not any(is_retry_topic_of(topic, other) for other in others)]

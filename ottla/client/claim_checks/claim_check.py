@@ -48,7 +48,9 @@ def accepted_claim_check(topic: str, record: ValueAndHeaders, max_bytes: int) ->
     """Return the claim check of a record that was read from a topic. Raises ValueError and UnknownFormatError."""
     formats.CLAIM_CHECK.check(int(dict(record.headers)[HEADER] or 0), "it")
     check = msgspec.json.decode((record.value or b"")[:_BYTES_MAX], type=ClaimCheck)
-    key, origin = re.fullmatch(_KEY, check.key), original_topic(topic, record.headers)
+    # A handler's message knows the main topic of a retry topic with any suffix.
+    origin = original_topic(topic, record.headers, getattr(record, "main_topic", ""))
+    key = re.fullmatch(_KEY, check.key)
     if key is None or key[1] not in (topic, origin):
         raise ValueError(f"{check.key!r} is not a value of {origin}; forward values, not their claim checks")
     if not 0 < check.size <= max_bytes:

@@ -10,6 +10,7 @@ from ottla.cluster.settings.masking_rules import MaskingRule, compile_masking_pa
 from ottla.console.messages.payloads import STRUCTURED, Payload, text_or_bytes
 from ottla.records.record import Header
 from ottla.retries.core.dead_letter_records import DECISION, PREFIX, READ_FROM
+from ottla.retries.core.message_id import RETRY_ORIGIN
 from ottla.retries.topic_names import DEAD_LETTERS, RETRY_LOG
 
 MASKED = "***"
@@ -104,26 +105,25 @@ class TopicMasks:
         """Return the mask of a record; None if no rule applies."""
         if not self._rules:
             return None
+        origins = [topic]
         # An edited dead letter does not name the topic that the group has read.
-        if not topic.endswith(f".{DEAD_LETTERS}") or any(name == DECISION for name, _ in headers):
-            return self._mask_of_topics(topic, ())
-        origins = [
-            data.decode(errors="replace").partition(" ")[0][:256]
-            for name, data in headers
-            if data and name in (f"{PREFIX}original-topic", READ_FROM)
-        ]
-        return self._mask_of_topics(topic, tuple(origins) if len(origins) <= ORIGINS_MAX else ())
+        if topic.endswith(f".{DEAD_LETTERS}") and all(name != DECISION for name, _ in headers):
+            sources = _named_topics(headers, f"{PREFIX}original-topic", READ_FROM)
+            origins = sources if 0 < len(sources) <= ORIGINS_MAX else origins
+        # A retry topic can have any suffix, so only its records name the main topic.
+        return self._mask_of_topics(topic, (*origins, *_named_topics(headers, f"{RETRY_ORIGIN}topic")[:ORIGINS_MAX]))
 
     def _create_mask(self, topic: str, origins: Sequence[str]) -> ValueMask | None:
-        if origins:
-            rules = [
-                rule
-                for rule in self._rules
-                if fnmatchcase(topic, rule.topics) or any(_covers(rule, each) for each in origins)
-            ]
-        else:
-            rules = [it for it in self._rules if _covers(it, topic)]
+        rules = [
+            rule
+            for rule in self._rules
+            if fnmatchcase(topic, rule.topics) or any(_covers(rule, origin) for origin in origins)
+        ]
         return ValueMask(rules) if rules else None
+
+
+def _named_topics(headers: Sequence[Header], *names: str) -> list[str]:
+    return [data.decode(errors="replace").partition(" ")[0][:256] for name, data in headers if data and name in names]
 
 
 def _covers(rule: MaskingRule, topic: str) -> bool:

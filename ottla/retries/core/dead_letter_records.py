@@ -29,6 +29,7 @@ VERSION = ("ottla-dead-letters-version", b"1")
 MESSAGE_MAX, TRACE_MAX = 1_000, 10_000
 _EXCEPTION = ("fqcn", "message", "stacktrace")
 _SPRING_SUFFIX = re.compile(r"-retry(-\d+)?|-dlt|\.DLT")
+_SERVICE_SUFFIX = re.compile(rf"([._-].+)?({_SPRING_SUFFIX.pattern})")
 
 
 class RecordOrigin(NamedTuple):
@@ -179,13 +180,16 @@ def read(
 
 
 def is_retry_topic_of(topic: str, origin: str) -> bool:
-    """Return whether a topic has one of Spring Kafka's names for the retries or dead letters of another one."""
-    return topic.startswith(origin) and _SPRING_SUFFIX.fullmatch(topic, len(origin)) is not None
+    """Return whether a topic has one of Spring Kafka's names for the retries or dead letters of another one, also with
+    the name of a service in between: `orders-mail-dlt`.
+    """
+    return topic.startswith(origin) and _SERVICE_SUFFIX.fullmatch(topic, len(origin)) is not None
 
 
 def has_dead_letters_of(topic: str, origin: str) -> bool:
     """Return whether a topic may hold dead letters of another one. Elsewhere, any producer can name an origin."""
-    return topic.endswith(".dead-letters") or is_retry_topic_of(topic, origin)
+    has_spring_name = topic.startswith(origin) and _SPRING_SUFFIX.fullmatch(topic, len(origin)) is not None
+    return has_spring_name or topic.endswith(".dead-letters")
 
 
 def _origin(found: Mapping[str, bytes | None]) -> RecordOrigin | None:

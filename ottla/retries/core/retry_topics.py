@@ -1,26 +1,38 @@
 """Retry topics with the names and headers of Spring Kafka's @RetryableTopic, to share them with Java programs."""
 
+import re
 import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
 from ottla.durations import Duration
-from ottla.records.record import Header
+from ottla.records.record import Header, Record
+from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin
 from ottla.retries.core.expiry import EXPIRES_AT
-from ottla.retries.core.policy import ExceptionTypes, Exponential, as_backoff, attempt_count, exception_types
+from ottla.retries.core.policy import (
+    ExceptionTypes,
+    Exponential,
+    RetryError,
+    as_backoff,
+    attempt_count,
+    exception_types,
+)
 
 ORIGINAL_TIMESTAMP = "retry_topic-original-timestamp"
 ATTEMPTS = "retry_topic-attempts"
 DUE = "retry_topic-backoff-timestamp"
 ATTEMPTS_MAX = 32_767
+GROUP, SPRING_GROUP = "kafka_original-consumer-group", "kafka_dlt-original-consumer-group"
+"""The headers in which Ottla and Spring Kafka name the group whose handler has failed."""
 
 
 class RetryTopics:
     """Sends a failed record through `orders-retry-0`, `orders-retry-1` and so on to `orders-dlt`, with a delay at each
     step.
 
-    Later records of its key overtake it, so the order by key is lost. `ottla.Retry` keeps it.
+    Later records of its key overtake it, so the order by key is lost. `ottla.Retry` keeps it. Several groups may
+    share the topics: each handles only its own retries.
     """
 
     def __init__(
@@ -30,15 +42,20 @@ class RetryTopics:
         *,
         suffix_with_delay: bool = False,
         non_retryable: ExceptionTypes = (),
+        retry_topic_suffix: str = "-retry",
+        dlt_topic_suffix: str = "-dlt",
     ) -> None:
         """attempts: the total number. suffix_with_delay: topic names end with their delay in milliseconds, as in
         `orders-retry-1000`, instead of a number. non_retryable: exceptions after which a record goes to `-dlt` at
-        once. backoff: as for Retry. Raises RetryError and DurationError.
+        once. backoff: as for Retry. retry_topic_suffix, dlt_topic_suffix: as in Spring; "-mail-retry" gives
+        `orders-mail-retry-0`. Raises RetryError and DurationError.
         """
         self.attempts = attempt_count(attempts, "RetryTopics(attempts)")
         self.backoff = as_backoff("1s" if backoff is None else backoff, "RetryTopics(backoff)")
         self.suffix_with_delay = suffix_with_delay
         self.non_retryable = exception_types(non_retryable, "RetryTopics(non_retryable)")
+        self.retry_topic_suffix = _checked_suffix(retry_topic_suffix, "retry_topic_suffix", ())
+        self.dlt_topic_suffix = _checked_suffix(dlt_topic_suffix, "dlt_topic_suffix", self.suffixes)
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, RetryTopics) and vars(self) == vars(other)
@@ -50,7 +67,7 @@ class RetryTopics:
         """The suffixes of the topic names and of the group's name: empty for the first attempt."""
         delays = [self.backoff.after(attempt) for attempt in range(1, self.attempts)]
         ends = delays if self.suffix_with_delay and len(set(delays)) == len(delays) else range(len(delays))
-        return ["", *(f"-retry-{end}" for end in ends)]
+        return ["", *(f"{self.retry_topic_suffix}-{end}" for end in ends)]
 
 
 class RetryTopicStep(NamedTuple):
@@ -66,7 +83,18 @@ class RetryTopicStep(NamedTuple):
 
     def next_topic(self, reason: FailureReason) -> str:
         """Return the topic that the record goes to after a failure."""
-        return self.topic + ("-dlt" if self.is_last(reason) else self.retry.suffixes[self.number + 1])
+        retry = self.retry
+        return self.topic + (retry.dlt_topic_suffix if self.is_last(reason) else retry.suffixes[self.number + 1])
+
+    def own_records(self, records: Sequence[Record], group: str) -> Sequence[Record]:
+        """Return the records without the retries of other apps. group: the one that reads this step's topic."""
+        if self.number == 0:
+            return records
+        suffixes = self.retry.suffixes
+        main_group = group.removesuffix(suffixes[self.number])
+        # A retry that names no group gets that of the retry topic in which it fails next.
+        own = {b"", *((main_group + suffix).encode() for suffix in suffixes)}
+        return [record for record in records if _failed_group(record.headers) in own]
 
     def headers(
         self, headers: Sequence[Header], origin: RecordOrigin, reason: FailureReason, now_ms: int
@@ -78,7 +106,7 @@ class RetryTopicStep(NamedTuple):
             ("kafka_original-partition", struct.pack(">i", origin.partition)),
             ("kafka_original-offset", struct.pack(">q", origin.offset)),
             ("kafka_original-timestamp", struct.pack(">q", origin.timestamp_ms)),
-            ("kafka_original-consumer-group", origin.group.encode()),
+            (GROUP, origin.group.encode()),
             ("kafka_original-topic-id", origin.topic_id.encode()),
             (ORIGINAL_TIMESTAMP, _java_big_integer(origin.timestamp_ms)),
         ]
@@ -104,6 +132,20 @@ def due_ms(headers: Sequence[Header]) -> int:
     """Return when a record of a retry topic is due; 0 means at once."""
     due = next((value for name, value in reversed(headers) if name == DUE), None)
     return int.from_bytes(due, "big", signed=True) if due and len(due) <= 8 else 0
+
+
+def _failed_group(headers: Sequence[Header]) -> bytes:
+    """Return the group that a retry is for; empty if it names none."""
+    return next((value or b"" for name, value in reversed(headers) if name in (GROUP, SPRING_GROUP)), b"")
+
+
+def _checked_suffix(suffix: object, what: str, taken: Sequence[str]) -> str:
+    """Check the suffix of topic names. what: the name of the parameter. Raises RetryError."""
+    if not isinstance(suffix, str) or not re.fullmatch(r"[a-zA-Z0-9._-]+", suffix):
+        raise RetryError(f"RetryTopics({what}={suffix!r}) is invalid: use ASCII letters, digits, '.', '_' and '-'")
+    if suffix in taken or suffix.endswith(topic_names.SUFFIXES):
+        raise RetryError(f"RetryTopics({what}={suffix!r}) gives the name of another topic of an app: choose another")
+    return suffix
 
 
 def _java_big_integer(number: int) -> bytes:

@@ -49,11 +49,14 @@ def test_retries_dead_letters_and_redrives(ottla_cluster: Cluster, config: ottla
     assert len(list(tmp_path.glob("*/*"))) == 1
 
 
-def test_retry_topics_results_and_replies(ottla_cluster: Cluster, config: ottla.ClientConfig, tmp_path: Path) -> None:
+@pytest.mark.parametrize("suffix", ["-retry", ".again"], ids=["default", "custom"])
+def test_retry_topics_results_and_replies(
+    ottla_cluster: Cluster, config: ottla.ClientConfig, tmp_path: Path, suffix: str
+) -> None:
     topic, results = ottla_cluster.topic(), ottla_cluster.topic()
     app = ottla.App(ottla_cluster.group(), bootstrap=config)
 
-    @app.listen(topic, retry=ottla.RetryTopics(2, "10ms"), to=results, reply=True)
+    @app.listen(topic, retry=ottla.RetryTopics(2, "10ms", retry_topic_suffix=suffix), to=results, reply=True)
     async def shout(value: bytes, message: ottla.Message) -> bytes:
         if message.attempt == 1:
             raise ConnectionError

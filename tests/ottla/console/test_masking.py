@@ -99,6 +99,8 @@ def test_the_other_parts_stay_visible() -> None:
         ("eu.pay-dlt", [], True),
         ("eu.pay.DLT", [], True),
         ("orders-dlt", [], False),
+        ("eu.pay.again-0", [("kafka_original-topic", b"eu.pay")], True),
+        ("orders.again-0", [("kafka_original-topic", b"orders")], False),
         (topic_names.retry_log("a.b", "eu.pay"), [], True),
         (topic_names.retry_log("a" * 250, "eu.pay"), [], True),
         (topic_names.retry_log("g", "orders"), [], False),
