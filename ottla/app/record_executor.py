@@ -32,8 +32,8 @@ class RecordHandler(Protocol):
     """Calls the handler with a record and reports the result to the dispatcher."""
 
     async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> bool:
-        """Process a record. Exceptions of the handler are reported to the dispatcher. Returns False if the record is
-        finished without a call of the handler.
+        """Process a record. Exceptions of the handler are reported to the dispatcher. Returns whether that counts
+        towards the rate limit: not if the record did not reach the handler.
         """
         ...
 

@@ -69,6 +69,9 @@ class Route:
         """The running records that want a reply, by offset."""
         self._unmatched: set[int] = set()
         """The offsets of running records that no filter accepts."""
+        self._called: set[int] = set()
+        """The offsets of running records that have reached their handler. Only a rate limit needs them."""
+        self._when_called = self._called.add if self.settings.limits.interval_ms else None
         self._keys_without_handler: set[bytes] = set()
         """The keys of pending retries whose handler was removed."""
         self._middleware = middleware
@@ -87,7 +90,7 @@ class Route:
         return handler if isinstance(handler, BatchHandler) else None
 
     async def call(self, dispatcher: Dispatcher, run: HandlerCall) -> bool:
-        """Process a record and report the result. Returns False if the record was withheld or deleted."""
+        """Process a record and report the result. Returns whether that counts towards the handler's rate limit."""
         record = dispatcher.buffered_record(run.offset) or await read(dispatcher, run)
         if record is None or (record.headers and self.withhold(dispatcher, record, run)):
             return False
@@ -124,11 +127,13 @@ class Route:
                 self.succeeded(dispatcher, run.offset)
         finally:
             del running[run.offset]
-            if self._requests or self._unmatched:
+            is_counted = run.offset in self._called
+            if is_counted or self._requests or self._unmatched:
+                self._called.discard(run.offset)
                 self._requests.pop(run.offset, None)
                 self._unmatched.discard(run.offset)
             counts.called(perf_counter_ns() - began_ns)
-        return True
+        return is_counted
 
     def withhold(self, dispatcher: Dispatcher, record: Record, run: HandlerCall) -> bool:
         """Finish a record without its handler if it has expired or is a placeholder. Returns whether it did."""
@@ -217,7 +222,7 @@ class Route:
         address = chosen.reply_topics and ReplyAddress.of(message, chosen.reply_topics)
         if address:
             self._requests[message.offset] = address
-        result = await chosen.handler.call(message, self._await_acknowledgment)
+        result = await chosen.handler.call(message, self._await_acknowledgment, self._when_called)
         if result is not None:
             if chosen.answers_to:
                 await self._answers.publish(chosen.answers_to, result, message.key)

@@ -90,7 +90,7 @@ class Router:
         gets lists. filter: if several handlers listen to a topic, the first one whose filter accepts the
         message gets it. to: a topic for the return value. timeout: how long a call may take, as "30s"; then an async
         function is cancelled, which counts as a failed attempt, and a plain function, which cannot be cancelled, is
-        reported in the log. Raises AppError if the function cannot be used as a handler.
+        reported in the log. Raises AppError if the function cannot be used as a handler, or can never be reached.
 
         reply: send the return value to the caller of a request. True allows the reply topics of apps; a name or a
         compiled pattern allows those topics instead. A request that names another topic becomes a dead letter.

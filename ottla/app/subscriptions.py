@@ -94,6 +94,32 @@ def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -
     return takers
 
 
+def check_reachable(listening: HandlerSubscription, earlier: Sequence[HandlerSubscription]) -> None:
+    """Raise AppError if an earlier handler gets all records that this one wants from one of its topics."""
+    for other in earlier:
+        if other.filter not in (None, listening.filter):
+            continue
+        for topic in listening.topics:
+            if other.takes(topic) if isinstance(topic, str) else any(_includes(it, topic) for it in other.topics):
+                raise AppError(
+                    f"{listening.handler.name} would never get a record of {topic}, because {other.handler.name} gets "
+                    "them first and each record goes to one handler. Give them different filters, call both from one "
+                    "handler, or put one into an app with another group"
+                )
+
+
+def _includes(topic: str | re.Pattern[str], pattern: re.Pattern[str]) -> bool:
+    """Return whether the first is certain to match all names that the pattern matches: `a.*` includes `ab+`."""
+    if isinstance(topic, str):
+        return False
+    if topic == pattern or topic.pattern in (".*", ".+"):
+        return True
+    prefix = re.fullmatch(r"((?:[\w.-]|\\\.)+)\.\*", topic.pattern)
+    # A quantifier after the prefix, or an alternative, allows other beginnings.
+    has_prefix = prefix and re.fullmatch(rf"{re.escape(prefix[1])}(?![?*{{])[^|]*", pattern.pattern)
+    return bool(has_prefix) and topic.flags == pattern.flags
+
+
 def check_subscriptions(listening: HandlerSubscription) -> None:
     """Check a subscription. Raises AppError for invalid settings."""
     settings, name = listening.settings, listening.handler.name

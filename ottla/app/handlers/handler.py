@@ -44,17 +44,22 @@ class Handler:
                 f"{'' if manual else '; use listen(..., ack=Ack(manual=True))'}"
             )
 
-    async def call(self, message: Message, when_unsettled: Callable[[Message], None]) -> Any:
+    async def call(
+        self, message: Message, when_unsettled: Callable[[Message], None], when_called: Callable[[int], None] | None
+    ) -> Any:
         """Return the function's result, or None if it raises Drop. Raises PayloadError if the value cannot be
         decoded.
 
-        when_unsettled: called if the function has returned without settling its Acknowledgment.
+        when_unsettled: called if the function has returned without settling its Acknowledgment. when_called: gets
+        the offset just before the function is called.
         """
         given: dict[str, Any] = {}
         if self._decoder is not None:
             given[self._payload] = await self._decoder.decode(message.value)
         if self._message:
             given[self._message] = message
+        if when_called is not None:
+            when_called(message.offset)
         if not self._manual:
             return await self._function.call(given, {Message: message})
         acknowledgment = given[self._acknowledgment] = Acknowledgment()

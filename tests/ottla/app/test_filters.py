@@ -1,8 +1,10 @@
 """Only the records that a handler receives show whether it works; those that its filter rejects do not count."""
 
+import re
+
 import pytest
 
-from ottla import App, DeadLetter, Message, Retry, RetryLater
+from ottla import App, AppError, DeadLetter, Message, Retry, RetryLater, RetryTopics, Router
 from ottla.testing import TestApp
 
 
@@ -150,3 +152,57 @@ def test_pending_retries_of_a_removed_handler_become_dead_letters() -> None:
         dead_letters = test.read("billing.dead-letters")
     assert (counts.processed, counts.filtered, counts.given_up) == (0, 1, 2)
     assert all(b"no handler" in (dict(it.headers)["kafka_dlt-exception-message"] or b"") for it in dead_letters)
+
+
+Topic = str | re.Pattern[str]
+
+
+async def charge() -> None: ...
+
+
+async def confirm() -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ("orders", "orders"),
+        (re.compile("ord.+"), "orders"),
+        (re.compile("a|b"), re.compile("a|b")),
+        (re.compile(".*"), re.compile("a|b")),
+        (re.compile(r"orders\..*"), re.compile(r"orders\.eu-\d+")),
+    ],
+)
+def test_a_handler_that_can_never_be_reached_raises(first: Topic, second: Topic) -> None:
+    app, billing, mail = App("shop"), Router(), Router()
+    billing.listen(first)(charge)
+    mail.listen("refunds", second, filter=bool)(confirm)
+    app.include(billing)
+    with pytest.raises(AppError, match=r"confirm would never get a record of .*, because charge"):
+        app.include(mail)
+
+
+@pytest.mark.parametrize("retry", [None, RetryTopics()])
+def test_a_second_handler_with_the_same_filter_raises(retry: RetryTopics | None) -> None:
+    app = App("shop")
+    app.listen("orders", "orders", filter=bool, retry=retry)(charge)
+    with pytest.raises(AppError, match="confirm would never get a record of orders,"):
+        app.listen("orders", filter=bool, retry=retry)(confirm)
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "topic"),
+    [
+        ("orders", re.compile(".*"), "refunds"),
+        (re.compile("orders.*"), re.compile("order.*"), "order"),
+        (re.compile("orders.*"), re.compile("orders?"), "order"),
+        (re.compile("orders.*"), re.compile("orders|refunds"), "refunds"),
+        (re.compile("orders.*"), re.compile("orders.*", re.IGNORECASE), "ORDERS"),
+        (re.compile(r"orders\.*"), re.compile(r"orders\d"), "orders1"),
+    ],
+)
+def test_a_later_pattern_may_overlap_an_earlier_handler(first: Topic, second: re.Pattern[str], topic: str) -> None:
+    app = App("shop")
+    app.listen(first)(charge)
+    app.listen(second)(confirm)
+    assert [listening.takes(topic) for listening in app._subscriptions] == [False, True]

@@ -202,3 +202,23 @@ def test_a_key_continues_when_its_failed_record_expires() -> None:
         test.send("mails", [("ann", "fresh")])
         test.advance("11s")
     assert calls == ["old", "fresh"]
+
+
+@pytest.mark.parametrize("other", ["filtered", "skipped by middleware", "undecodable"])
+def test_only_calls_of_the_handler_count_towards_the_rate_limit(other: str) -> None:
+    async def skip(message: Message, call: Callable[[Message], Awaitable[object]]) -> None:
+        if message.value != b"skipped by middleware":
+            await call(message)
+
+    app, calls = App("sms", middleware=[skip]), list[int]()
+
+    @app.listen("events", rate_limit="1/m", filter=lambda message: message.value != b"filtered")
+    async def send(number: int) -> None:
+        calls.append(number)
+
+    with TestApp(app) as test:
+        test.send("events", [*[other] * 5, 1, *[other] * 5, 2, 3])
+        test.advance("59s")
+        assert calls == [1]
+        test.advance("1s")
+        assert calls == [1, 2]
