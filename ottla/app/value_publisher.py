@@ -13,6 +13,7 @@ from ottla.durations import Duration
 from ottla.payloads.encoding import Encoder, Plain
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
+from ottla.retries.core.message_id import without_outbox_id
 from ottla.retries.ports import NewRecord
 
 
@@ -42,6 +43,7 @@ class ValuePublisher:
         cluster.
         """
         checked_headers_size(headers)
+        headers = without_outbox_id(headers)
         if ttl is not None:
             # In a test, the cluster's clock differs from the one that `due` refers to.
             now_ms = wall_ms()

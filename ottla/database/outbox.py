@@ -25,7 +25,7 @@ from ottla.durations import Duration
 from ottla.payloads.encoding import encode
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
-from ottla.retries.core.message_id import OUTBOX_ID
+from ottla.retries.core.message_id import OUTBOX_ID, without_outbox_id
 
 if TYPE_CHECKING:
     from ottla.database.relay import Relay
@@ -144,6 +144,7 @@ def record_columns(
     if not isinstance(topic, str) or not topic:
         raise DatabaseError(f"the topic {topic!r} has no name: pass one such as 'orders' to outbox.add")
     checked_headers_size(headers)
+    headers = without_outbox_id(headers)
     if tracing.is_active:
         headers = tracing.headers(topic, headers)
     deliver_at_ms = _deliver_at_ms(deliver_at, delay)
