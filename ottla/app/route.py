@@ -148,7 +148,8 @@ class Route:
     def _without_handler(self, dispatcher: Dispatcher, run: HandlerCall, message: Message) -> None:
         """Skip a record that no filter accepts. If it was waiting for a handler, make it a dead letter instead."""
         place, key = run.place, message.key
-        if message.attempt > 1 or (place and (place.among_dead_letters or key in self._keys_without_handler)):
+        has_failed = message.attempt > 1 and not (run.attempt > 1 and dispatcher.has_waited_only_for_store(run.offset))
+        if has_failed or (place and (place.among_dead_letters or key in self._keys_without_handler)):
             if key is not None and place:
                 self._keys_without_handler.add(key)
             self.failed(dispatcher, message, DeadLetter("it waited for a retry, and no handler accepts it any more"))

@@ -14,7 +14,7 @@ from ottla.dead_letters.errors import RetryNotFoundError
 from ottla.dead_letters.retry_log_view import RetryLogView
 from ottla.records.record import Record
 from ottla.retries import topic_names
-from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, Attempts
+from ottla.retries.core.attempts import ALONE, OUTAGE, RUNNING, STORE_OUTAGE, Attempts
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.core.redrive import Redrive
 from ottla.retries.core.retry_log_records import original, read
@@ -41,7 +41,7 @@ class PendingRetry(NamedTuple):
             return RUNNING
         if self.tries.due_ms >= NEVER_MS:
             return "blocked"
-        return OUTAGE if self.tries.how == OUTAGE else "waiting"
+        return OUTAGE if self.tries.how in (OUTAGE, STORE_OUTAGE) else "waiting"
 
     @property
     def due_ms(self) -> int | None:

@@ -43,6 +43,10 @@ class FolderStore(ObjectStore):
     async def get(self, key: str, start: int, size: int) -> memoryview:
         return memoryview(await self._run("read", key, lambda path: _read(path, start, size), size))
 
+    async def check_folder(self, key: str) -> None:
+        """Raise ObjectStoreError if the store's folder is missing, as when it is not mounted. key: a wanted object."""
+        await self._run("read", key, lambda _: self._root.stat())
+
     async def list_objects(self, folder: str) -> AsyncIterator[list[StoredObject]]:
         objects = self._walk(folder)
         while page := await self._run("list", folder, lambda _: list(islice(objects, PAGE_OBJECTS))):

@@ -12,6 +12,7 @@ from ottla.retries import topic_names
 from ottla.retries.action_writer import ActionWriter, ClaimedPartition, read_copy
 from ottla.retries.buffered_records import BufferedRecords
 from ottla.retries.core.actions import HandlerCall
+from ottla.retries.core.attempts import STORE_OUTAGE
 from ottla.retries.core.dead_letter_records import FailureReason
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.core.expiry import expires_at_ms
@@ -254,7 +255,7 @@ class Dispatcher:
         if self._engine.failed(offset, failure, self._clock.now_ms()):
             self._writer.reasons[offset] = reason
         else:
-            next_ms = self._engine.due_ms(offset)
+            next_ms = self._engine.tries(offset).due_ms
         if self._health.has_outage and not was_outage:
             group = self.source.group
             log.error(
@@ -304,6 +305,11 @@ class Dispatcher:
         if self._engine.abandoned(offset, self._clock.now_ms(), alone=alone):
             self._writer.reasons[offset] = BROKEN_OFF
         self._signal_change()
+
+    def has_waited_only_for_store(self, offset: int) -> bool:
+        """Return whether a record that has failed has used no attempt, because its large value was unreachable."""
+        tries = self._engine.tries(offset)
+        return tries.how == STORE_OUTAGE and not tries.counted
 
     def is_finished(self, offset: int) -> bool:
         """Return whether a record was fed and no longer needs to be handled."""

@@ -43,7 +43,8 @@ def failure(error: BaseException, retry: Retry) -> Failure:
     if any(isinstance(each, PayloadError | ClaimCheckError) and not each.retriable for each in found):
         return Failure(undecodable=True)
     delays_ms = [each.after_ms for each in found if isinstance(each, RetryLater) and each.after_ms is not None]
-    return Failure(after_ms=max(delays_ms, default=None))
+    store_outage = all(isinstance(leaf, ClaimCheckError) for leaf in found)
+    return Failure(after_ms=max(delays_ms, default=None), store_outage=store_outage)
 
 
 def batch_failure(error: BaseException, retry: Retry) -> Failure:
@@ -51,7 +52,7 @@ def batch_failure(error: BaseException, retry: Retry) -> Failure:
     found = failure(error, retry)
     # These exceptions are about a record, so a delay does not help, and they are no sign of an outage.
     is_final = found.non_retryable or drops(error)
-    return Failure(after_ms=0 if is_final else found.after_ms, in_batch=True)
+    return Failure(after_ms=0 if is_final else found.after_ms, in_batch=True, store_outage=found.store_outage)
 
 
 def reason(error: BaseException, *, non_retryable: bool) -> FailureReason:

@@ -65,7 +65,7 @@ class ValueStore:
         check = self.accept(topic, record)
         assert self._objects is not None, "checked by `accept`"
         try:
-            stored = await self._objects.get(check.key, 0, check.size)
+            stored = await _get(self._objects, check)
         except MissingObjectError as error:
             raise ClaimCheckError(f"{error}: it has expired, or its producer has another claim.check.url") from error
         except ObjectStoreError as error:
@@ -74,6 +74,19 @@ class ValueStore:
         if (len(value), checksum) != (check.size, check.sha256):
             raise ClaimCheckError(f"{self.url}/{check.key} differs from the size or checksum in its record: restore it")
         return value, tuple(header for header in record.headers if header[0] != HEADER)
+
+
+async def _get(objects: "ObjectStore", check: ClaimCheck) -> memoryview:
+    """Return a stored value. Raises MissingObjectError only if the store is there, and ObjectStoreError."""
+    from ottla.object_store.folder import FolderStore
+    from ottla.object_store.store import MissingObjectError
+
+    try:
+        return await objects.get(check.key, 0, check.size)
+    except MissingObjectError:
+        if isinstance(objects, FolderStore):
+            await objects.check_folder(check.key)
+        raise
 
 
 def _open(url: str) -> "ObjectStore":

@@ -10,6 +10,8 @@ ALONE = "alone"
 """The same, and no other handler was running in the process."""
 OUTAGE = "outage"
 """The handler failed during an outage."""
+STORE_OUTAGE = "store-outage"
+"""The call failed because the store for large values was unreachable."""
 
 CRASHES_TOGETHER = 2
 """After this many crashes during its attempts, a record is tried alone, to find out whether it is the cause."""

@@ -17,7 +17,8 @@ from ottla.retries.core.actions import (
     StoreAttempt,
     StoreForRetry,
 )
-from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, OUTAGE, Attempts
+from ottla.retries.core.attempt_limit import AttemptLimit, is_proven
+from ottla.retries.core.attempts import ABANDONED, CRASHES_TOGETHER, Attempts
 from ottla.retries.core.first_attempts import FirstAttempts
 from ottla.retries.core.handler_health import HandlerHealth
 from ottla.retries.core.held_records import HeldRecords
@@ -36,8 +37,6 @@ from ottla.retries.core.source_progress import SourceProgress
 
 CAREFUL_RECORDS = 2000
 """How many records are handled one by one after crashes whose cause is unknown."""
-UNLIMITED_PAUSE_MS = 1000
-"""Replaces a delay of 0 while the number of attempts is unlimited."""
 
 
 class RetryEngine:
@@ -57,6 +56,7 @@ class RetryEngine:
         they run elsewhere, so the end of this process does not make a record suspicious.
         """
         self._retry = retry
+        self._attempt_limit = AttemptLimit(retry)
         self._retry_state = retry_state
         self._limits = limits or HandlerLimits()
         self._health = health or HandlerHealth(retry)
@@ -123,10 +123,12 @@ class RetryEngine:
         while (item := self._scheduler.next(now_ms)) is not None:
             if self._held and self._held.hold(item):
                 continue
-            if item.tries.crashes and self._is_given_up(item, self._health, now_ms):
-                self._scheduler.share(item)
-                self._moves.give_up(item)
-                continue
+            if item.tries.crashes:
+                self._attempt_limit.note_success(item, self._health)
+                if self._attempt_limit.is_given_up(item, self._health, now_ms):
+                    self._scheduler.share(item)
+                    self._moves.give_up(item)
+                    continue
             # Of records that are handled one by one, only the last can be the cause of a crash.
             crashes = max(item.tries.crashes, self._scheduler.is_careful) + 1 if self._crashes_count else 0
             if not self._scheduler.take_slot(item, now_ms):
@@ -136,7 +138,7 @@ class RetryEngine:
         return None
 
     def _call(self, item: PendingRecord) -> HandlerCall:
-        item.called = True
+        item.called, item.successes_at_call = True, self._health.successes
         if self._limits.together:
             self._scheduler.first(item.queue)
         tries = item.tries
@@ -235,7 +237,9 @@ class RetryEngine:
 
     def handler_chosen(self, offset: int, number: int) -> None:
         """Note which handler a filter has chosen for a running record. number: in `HandlerHealth.by_handler`."""
-        self._chosen[offset] = self._health.by_handler[number]
+        health = self._chosen[offset] = self._health.by_handler[number]
+        if (item := self._records.get(offset)) is not None:
+            item.successes_at_call = health.successes
 
     def succeeded(self, offset: int) -> None:
         """Note that the handler returned."""
@@ -293,24 +297,21 @@ class RetryEngine:
         """Note that the handler raised an exception. Returns whether the record is given up."""
         health = self._chosen.get(offset, self._health)
         item = self._end_unsuccessful(offset)
-        if item.tries.failed_ms < 0:
-            item.successes_before = health.successes
-        item.tries = item.tries.failed(now_ms, failure.reason)
+        limit = self._attempt_limit
+        limit.note_failure(item, failure, health, now_ms)
         # If other keys have succeeded since a record first failed, its failures are no sign of an outage.
-        if failure.after_ms is None and not failure.non_retryable and not self._is_proven(item, health):
+        if failure.after_ms is None and not failure.non_retryable and not is_proven(item, health):
             health.failed(self._name(item))
             # The bad records of a rarely chosen handler accumulate. Their retries must not pause the other handlers.
             if item.tries.calls == 1:
                 self._health.failed(self._name(item))
         if health.is_outage:
-            item.tries = item.tries._replace(excused=item.tries.excused + 1, how=OUTAGE)
+            limit.excuse(item)
         is_final = failure.non_retryable or item.unwanted
-        if is_final or (not failure.in_batch and self._is_given_up(item, health, now_ms, failure.undecodable)):
+        if is_final or (not failure.in_batch and limit.is_given_up(item, health, now_ms, failure.undecodable)):
             self._moves.give_up(item)
             return True
-        pause_ms = self._retry.backoff.after(item.tries.calls) if failure.after_ms is None else failure.after_ms
-        if not failure.in_batch and (health.is_outage or item.tries.counted >= self._retry.attempts):
-            pause_ms = pause_ms or UNLIMITED_PAUSE_MS
+        pause_ms = limit.pause_ms(item, failure)
         if failure.expires_ms is not None and item.dead_letter == FROM_SOURCE:
             pause_ms = min(pause_ms, max(0, failure.expires_ms - now_ms))
         item.tries = item.tries._replace(due_ms=now_ms + pause_ms)
@@ -318,22 +319,6 @@ class RetryEngine:
             self._writes.note_attempts(item)
         self._wait(item)
         return False
-
-    def _is_given_up(self, item: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
-        """Return whether a record is given up that has failed, or has crashed its process.
-
-        It is, if it has no attempts left and the handler works for other keys, or after the outage timeout.
-        """
-        tries, retry = item.tries, self._retry
-        if self._is_proven(item, health) and not health.is_outage and (undecodable or tries.counted >= retry.attempts):
-            return True
-        return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
-
-    def _is_proven(self, item: PendingRecord, health: HandlerHealth) -> bool:
-        """Return whether other keys have succeeded since a record first failed, and note it for later owners."""
-        if not item.tries.proven and health.has_succeeded_since(item.tries.failed_ms, item.successes_before):
-            item.tries = item.tries._replace(proven=True)
-        return item.tries.proven
 
     def _name(self, item: PendingRecord) -> Hashable:
         """Return what distinguishes the record's key from those of other partitions."""
@@ -466,9 +451,9 @@ class RetryEngine:
         """Return where the copy of a record in the retry log is now."""
         return self._records[offset].place
 
-    def due_ms(self, offset: int) -> int:
-        """Return when an unfinished record that has failed is due again."""
-        return self._records[offset].tries.due_ms
+    def tries(self, offset: int) -> Attempts:
+        """Return the attempts at an unfinished record that has failed."""
+        return self._records[offset].tries
 
     def key_of(self, offset: int) -> bytes | int:
         """Return the key of an unfinished record, or its offset if it has none."""

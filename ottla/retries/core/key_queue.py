@@ -50,6 +50,8 @@ class PendingRecord(msgspec.Struct, eq=False):
     began_ms: int = 0
     successes_before: int = 0
     """`HandlerHealth.successes` at the first failure, if that was in this process."""
+    successes_at_call: int = 0
+    """`HandlerHealth.successes` when the latest call began."""
     runs: bool = False
     called: bool = False
     unacknowledged: bool = False

@@ -110,11 +110,10 @@ class Retry:
         in_memory_for: Duration = "5s",
     ) -> None:
         """attempts: the total number of calls of the handler. non_retryable: exceptions after which a record is given
-        up at once. after_exhaustion: "skip", "follow" or "block", see AfterExhaustion. outage_timeout: a record without
-        attempts left is given up when another key has succeeded since its first failure, or after this time; until
-        then it is retried. "0s": it is always given up after its last attempt. in_memory,
-        in_memory_for: the number and duration of the attempts before a record is copied to the retry log. Raises
-        RetryError and DurationError.
+        up at once. after_exhaustion: "skip", "follow" or "block", see AfterExhaustion. outage_timeout: how long a
+        record without attempts left is retried while no other key succeeds; after a success it gets its attempts once
+        more. "0s": it is always given up after its last attempt. in_memory, in_memory_for: the number and duration of
+        the attempts before a record is copied to the retry log. Raises RetryError and DurationError.
 
         backoff: the delays between attempts, by default `Exponential()`. A duration such as "5s" is a fixed delay.
         """
@@ -144,7 +143,8 @@ class Failure(NamedTuple):
     attempt, so that it also counts after the partition has moved to another member. undecodable: more attempts are
     useless, unless this is an outage: a deployment may be unable to decode any record. reason: for users.
     in_batch: another record of the call may be the cause, so this one is not given up before it was tried alone.
-    expires_ms: when the record expires; it does not delay its key beyond that.
+    expires_ms: when the record expires; it does not delay its key beyond that. store_outage: the store for large
+    values was unreachable, so the call is no attempt.
     """
 
     non_retryable: bool = False
@@ -154,3 +154,4 @@ class Failure(NamedTuple):
     reason: str = ""
     in_batch: bool = False
     expires_ms: int | None = None
+    store_outage: bool = False

@@ -9,6 +9,7 @@ import pytest
 import ottla
 from ottla.app.large_values import LargeValues
 from ottla.client.claim_checks.value_store import ValueStore
+from ottla.client.errors import ClaimCheckError
 from ottla.testing import Cluster
 from tests.timeouts import LIMIT_S
 
@@ -112,5 +113,20 @@ def test_calls_wait_for_memory(config: ottla.ClientConfig) -> None:
             assert values._free_bytes == 0
             calls[0].cancel()
             assert await began.get() == 2
+
+    asyncio.run(run())
+
+
+def test_a_missing_folder_is_an_unreachable_store(tmp_path: Path) -> None:
+    """A network share that is not mounted must not look like expired values."""
+    folder = tmp_path / "values"
+    store = ValueStore(ottla.ClientConfig({"claim.check.url": f"file://{folder}"}))
+
+    async def run() -> None:
+        value, headers = await store.upload("t", LARGE, [])
+        folder.rename(tmp_path / "elsewhere")
+        with pytest.raises(ClaimCheckError) as raised:
+            await store.download("t", ottla.Message("t", 0, 0, None, value, tuple(headers), 0, 1))
+        assert raised.value.retriable
 
     asyncio.run(run())

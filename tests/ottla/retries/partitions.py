@@ -83,9 +83,10 @@ class Process:
         self._handler = handler
         self._keys = partitions
         self._logs: list[list[tuple[bytes | None, RetryLogRecord]]] = [[] for _ in partitions]
-        self._begin()
+        self.restart()
 
-    def _begin(self) -> None:
+    def restart(self) -> None:
+        """Keep only the retry logs. No offset is committed, so other records are handled again."""
         self.calls, self.health = ProcessCalls(), HandlerHealth(self.retry)
         self.partitions = [Partition(self, keys, log) for keys, log in zip(self._keys, self._logs, strict=True)]
 
@@ -97,7 +98,7 @@ class Process:
                     pass
             except CrashError:
                 self.crashes += 1
-                self._begin()
+                self.restart()
                 self.now_ms += 1000
                 continue
             due_ms = min(each.engine.next_due_ms for each in self.partitions)

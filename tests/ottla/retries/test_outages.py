@@ -85,8 +85,64 @@ def test_a_bad_record_waits_for_a_good_one() -> None:
     process.arrive(0, b"good")
     process.run(5 * HOUR_MS + 1)
     assert len(process.done) == 1
-    process.run(5 * HOUR_MS + 2 * MINUTE_MS)
-    assert (process.dead_letters, len(process.done)) == ([b"bad"], 1)
+    before = process.tries[b"bad"]
+    process.run(6 * HOUR_MS)
+    assert (process.dead_letters, len(process.done), process.tries[b"bad"] - before) == ([b"bad"], 1, 10)
+
+
+@pytest.mark.parametrize("count", [2, 5, 9, 10, 30])
+def test_failures_after_the_first_success_are_not_the_last_attempts(count: int) -> None:
+    """After an outage, a pool may still have broken connections."""
+    results = [None, Failure(), Failure()]
+
+    def handle(_key: bytes, now_ms: int) -> Failure | None:
+        if now_ms < 30 * MINUTE_MS:
+            return Failure()
+        return results.pop(0) if results else None
+
+    process = Process(Retry(), [keys(count, count)], handle)
+    process.run(HOUR_MS)
+    assert (len(process.done), process.dead_letters) == (count, [])
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_record_gets_its_attempts_again_only_once(restarts: bool) -> None:
+    process = Process(Retry(3, "1m"), [[b"bad"]], lambda key, _: Failure() if key == b"bad" else None)
+    process.run(HOUR_MS - 1)
+    before = process.tries[b"bad"]
+    for minute in range(10):
+        process.arrive(0, b"good")
+        process.run(HOUR_MS + minute * MINUTE_MS + 1)
+        if restarts:
+            process.restart()
+    assert (process.dead_letters, process.tries[b"bad"] - before) == ([b"bad"], 3)
+
+
+def test_a_call_that_began_before_the_first_success_is_not_one_of_the_new_attempts() -> None:
+    process = Process(Retry(1, "1m"), [[b"bad"]], lambda *_: Failure())
+    process.run(MINUTE_MS)
+    (partition,) = process.partitions
+    engine = partition.engine
+    assert engine.begin_call(MINUTE_MS) is None, "the attempt is logged first"
+    partition.write()
+    assert engine.begin_call(MINUTE_MS)
+    process.arrive(0, b"good")
+    assert engine.begin_call(MINUTE_MS)
+    engine.succeeded(1)
+    assert not engine.failed(0, Failure(), MINUTE_MS)
+    process.run(HOUR_MS)
+    assert (process.dead_letters, process.tries[b"bad"]) == ([b"bad"], 2)
+
+
+def test_the_outage_timeout_ends_the_new_attempts() -> None:
+    retry = Retry(backoff="1m", outage_timeout="1h")
+    process = Process(retry, [[b"bad"]], lambda key, _: Failure() if key == b"bad" else None)
+    process.run(57 * MINUTE_MS)
+    process.arrive(0, b"good")
+    process.run(HOUR_MS)
+    assert not process.dead_letters
+    process.run(HOUR_MS + 1)
+    assert process.dead_letters == [b"bad"]
 
 
 @pytest.mark.level("ci")

@@ -1,0 +1,72 @@
+"""Decides which failures count towards a record's attempts, and when the record is given up."""
+
+from ottla.retries.core.attempts import OUTAGE, STORE_OUTAGE
+from ottla.retries.core.handler_health import HandlerHealth
+from ottla.retries.core.key_queue import PendingRecord
+from ottla.retries.core.policy import Failure, Retry
+
+UNLIMITED_PAUSE_MS = 1000
+"""Replaces a delay of 0 while the number of attempts is unlimited."""
+
+
+def is_proven(item: PendingRecord, health: HandlerHealth) -> bool:
+    """Return whether other keys have succeeded since a record first failed."""
+    return item.tries.proven or health.has_succeeded_since(item.tries.failed_ms, item.successes_before)
+
+
+class AttemptLimit:
+    """Applies `Retry.attempts` and `Retry.outage_timeout`. The methods take the health of the record's handler."""
+
+    def __init__(self, retry: Retry) -> None:
+        self._retry = retry
+        self._detects_outages = retry.outage_timeout_ms > 0
+
+    def note_success(self, item: PendingRecord, health: HandlerHealth) -> bool:
+        """Note the first success of another key, also for later owners. A record that has used up its attempts before
+        gets them again, because they may have failed in an outage. Returns whether it does.
+        """
+        tries = item.tries
+        if tries.proven or not is_proven(item, health):
+            return False
+        # The retry log stores `proven`, so this happens once.
+        is_renewed = self._detects_outages and tries.calls >= self._retry.attempts
+        item.tries = tries._replace(proven=True, excused=tries.calls if is_renewed else tries.excused)
+        return is_renewed
+
+    def note_failure(self, item: PendingRecord, failure: Failure, health: HandlerHealth, now_ms: int) -> None:
+        """Add a failed call to a record's attempts. `excuse` may take it back."""
+        if failure.store_outage and self._detects_outages:
+            # The successes of records that need no store say nothing about this one.
+            tries = item.tries.failed(now_ms, failure.reason)
+            item.tries = tries._replace(excused=tries.excused + 1, how=STORE_OUTAGE)
+            return
+        if item.tries.failed_ms < 0:
+            item.successes_before = health.successes
+        # A call that began before the first success is not one of the new attempts.
+        is_early = self.note_success(item, health) and item.successes_at_call <= item.successes_before
+        item.tries = item.tries.failed(now_ms, failure.reason)
+        if is_early:
+            self.excuse(item)
+
+    def excuse(self, item: PendingRecord) -> None:
+        """Do not count a record's last failure, because it happened in an outage."""
+        if not item.tries.how:
+            item.tries = item.tries._replace(excused=item.tries.excused + 1, how=OUTAGE)
+
+    def is_given_up(self, item: PendingRecord, health: HandlerHealth, now_ms: int, undecodable: bool = False) -> bool:
+        """Return whether a record is given up that has failed, or has crashed its process.
+
+        It is, if it has no attempts left and the handler works for other keys, or after the outage timeout.
+        """
+        tries, retry = item.tries, self._retry
+        is_its_fault = tries.proven and not health.is_outage and tries.how != STORE_OUTAGE
+        if is_its_fault and (undecodable or tries.counted >= retry.attempts):
+            return True
+        return tries.calls >= retry.attempts and 0 < retry.outage_timeout_ms <= now_ms - tries.failed_ms
+
+    def pause_ms(self, item: PendingRecord, failure: Failure) -> int:
+        """Return the delay before the next call of a record that has failed."""
+        tries = item.tries
+        pause_ms = self._retry.backoff.after(tries.calls) if failure.after_ms is None else failure.after_ms
+        is_unlimited = tries.how in (OUTAGE, STORE_OUTAGE) or tries.counted >= self._retry.attempts
+        return pause_ms or (UNLIMITED_PAUSE_MS if is_unlimited and not failure.in_batch else 0)
