@@ -4,6 +4,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from ottla.kraft.metadata.errors import InvalidPartitionsError, InvalidRequestError, InvalidTopicNameError
+from ottla.retries.topic_names import SUFFIXES
 
 MAX_NAME_LENGTH = 249
 METADATA_TOPIC = "__cluster_metadata"
@@ -104,9 +105,12 @@ def collision_keys(names: Iterable[str]) -> dict[str, str]:
 
 
 def check_collision(name: str, taken: Mapping[str, str]) -> None:
-    """Raise InvalidTopicNameError if `name` differs from an existing one only in '.' and '_'."""
+    """Raise InvalidTopicNameError if `name` differs from an existing one only in '.' and '_'.
+
+    A group's own topics are exempt, because nobody can choose other names for them.
+    """
     other = taken.get(collision_key(name), name)
-    if other != name:
+    if other != name and not name.endswith(SUFFIXES):
         raise InvalidTopicNameError(
             f"topic name {name!r} collides with the topic {other!r}: they differ only in '.' and '_'"
         )

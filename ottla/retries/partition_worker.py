@@ -2,7 +2,7 @@
 
 import asyncio
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
@@ -168,9 +168,9 @@ class PartitionWorker:
         """Note that the group has committed a position."""
         self._committed = position
 
-    async def run(self) -> None:
+    async def run(self, on_error: Callable[[BaseException], None] | None = None) -> None:
         """Work until `leave` is called. After an error of the cluster the partition is claimed again. Running handlers
-        finish first.
+        finish first. on_error: gets each such error.
         """
         loop, outage = asyncio.get_running_loop(), Outage(f"{self.source} cannot be processed")
         while not self._leaving.is_set():
@@ -181,6 +181,8 @@ class PartitionWorker:
                 if not _may_pass(error):
                     raise
                 pause_s = outage.failed(error, loop.time())
+                if on_error is not None:
+                    on_error(error)
             await self._until_leaving(pause_s)
             # A fenced member may have lost the partition without knowing it; the coordinator knows.
             while not self._leaving.is_set() and not await self._is_ours():

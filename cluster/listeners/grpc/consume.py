@@ -229,6 +229,8 @@ class _ConsumeSession:
                 self._sent_s, self._keepalive_due = self._now_s(), False
             elif state.ends_when_settled and consumer.is_settled:
                 return None if state.phase == "draining" else state.deferred_error
+            elif (refusal := consumer.partitions.refusal()) is not None and consumer.is_settled:
+                return refusal
             elif not state.is_read_only:
                 await self._wait_for_changes()
             elif await self._wait_for_more():

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 from collections.abc import Iterable, Sequence
+from functools import partial
 from uuid import UUID
 
 from ottla.cluster.groups.topics import compiled
@@ -15,13 +16,17 @@ from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.messaging.consumers.partition_owner import NodePartitionOwner
-from ottla.errors import OttlaError
+from ottla.errors import ErrorCode, OttlaError
+from ottla.kraft.metadata.errors import Refusal
 from ottla.retries.dead_letter_topic import SourcePartition
+from ottla.retries.outage import LASTING
 from ottla.retries.partition_worker import PartitionWorker
 
 REVOKED_MAX_WAIT_S = 30.0
 """How long a client may take to acknowledge its records of a partition that the group assigns to another consumer."""
 RETRY_S = 1.0
+REFUSALS = LASTING | {ErrorCode.INVALID_CONFIG, ErrorCode.INVALID_REPLICATION_FACTOR, ErrorCode.POLICY_VIOLATION}
+"""The errors with which a partition cannot be read until an operator acts."""
 
 
 class AssignedPartitions:
@@ -50,6 +55,7 @@ class AssignedPartitions:
         self._worker_tasks: dict[MemberPartition, asyncio.Task[None]] = {}
         self.workers = self._workers.values()
         self._stopping: set[MemberPartition] = set()
+        self._refusals: dict[PartitionWorker, Refusal] = {}
         self._tasks: asyncio.TaskGroup
         self._logs: NodeLogs
         self._dead_letters: GroupDeadLetterTopic
@@ -86,6 +92,10 @@ class AssignedPartitions:
     def claimed(self) -> int:
         """Return the number of partitions that their workers have claimed."""
         return sum(worker.is_ready for worker in self.workers)
+
+    def refusal(self) -> OttlaError | None:
+        """Return an error for the client if a partition cannot be read, and waiting does not help."""
+        return next((refusal.to_error() for worker, refusal in self._refusals.items() if not worker.is_ready), None)
 
     # Called by the group member.
 
@@ -138,8 +148,17 @@ class AssignedPartitions:
                 self._node.lines.write(
                     logging.WARNING, "a partition cannot be read yet", partition=str(worker.source), reason=str(error)
                 )
+                self._note_error(worker, error)
                 await asyncio.sleep(RETRY_S)
-        await worker.run()
+        self._refusals.pop(worker, None)
+        await worker.run(partial(self._note_error, worker))
+
+    def _note_error(self, worker: PartitionWorker, error: BaseException) -> None:
+        self._refusals.pop(worker, None)
+        if isinstance(error, OttlaError) and error.code in REFUSALS:
+            message = f"group {worker.source.group} cannot read {worker.source}: {error}"
+            self._refusals[worker] = Refusal(int(error.code), message)
+            self._consumer_changed.set()
 
     async def stop_reading(
         self, partitions: Iterable[MemberPartition] | None = None, max_wait_s: float = REVOKED_MAX_WAIT_S
@@ -164,6 +183,7 @@ class AssignedPartitions:
         task.cancel()
         await asyncio.wait((task,))
         del self._workers[which], self._worker_tasks[which]
+        self._refusals.pop(worker, None)
         self._records.close_partition(worker.source[1:], committed=committed)
 
     def _changed(self) -> None:

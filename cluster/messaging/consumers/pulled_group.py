@@ -67,7 +67,7 @@ class PulledGroup:
 
         pull_id: if it is repeated, the previous answer was lost, and its records are delivered again. Raises
         TooManyPullsError, RecordExceedsResponseError when nothing else is left after `wait_s`, and the error that
-        prevents the group from being read.
+        prevents the group or one of its partitions from being read.
         """
         self.return_unprocessed(pull_id)
         if self._waiting >= WAITING_MAX:
@@ -86,6 +86,8 @@ class PulledGroup:
         except TimeoutError:
             for each in self._too_large.values():
                 raise record_exceeds_response(each, each.size) from None
+            if (refusal := self._consumer.partitions.refusal()) is not None:
+                raise refusal from None
             return []
         finally:
             self._waiting -= 1

@@ -13,6 +13,7 @@ from ottla.kraft.metadata.topic_names import (
     collision_keys,
 )
 from ottla.kraft.store import FOLDER
+from ottla.retries import topic_names
 
 
 @pytest.mark.parametrize("name", ["a", "A.b_c-9", "...", "__consumer_offsets", "x" * 249])
@@ -59,3 +60,16 @@ def test_names_that_differ_only_in_dot_and_underscore_collide() -> None:
             check_collision(name, taken)
     for name in ["a.b", "a-b", "ab"]:
         check_collision(name, taken)
+
+
+@pytest.mark.parametrize(
+    ("name", "other"),
+    [
+        (topic_names.retry_log("shop_eu", "sales"), topic_names.retry_log("shop", "eu.sales")),
+        (topic_names.schedule("shop", "eu_report"), "shop_eu.report.schedule"),
+        (topic_names.dead_letters("shop"), "shop_dead-letters"),
+        (topic_names.replies("shop"), "shop_replies"),
+    ],
+)
+def test_no_topic_keeps_a_group_from_creating_its_own(name: str, other: str) -> None:
+    check_collision(name, collision_keys([other]))
