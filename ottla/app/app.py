@@ -24,7 +24,7 @@ from ottla.app.route import Middleware
 from ottla.app.router import Definition, Router
 from ottla.app.sdk import SdkCluster
 from ottla.app.serving import AppDefinition, AppRunner, BackgroundWork, Lifespan
-from ottla.app.subscriptions import HandlerSubscription, check_reachable, subscriptions_of
+from ottla.app.subscriptions import HandlerSubscription, check_reachable, subscribed_topics, subscriptions_of
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
@@ -136,6 +136,7 @@ class App(Router):
                 if isinstance(topic, str):
                     subscriptions_of(topic, [*self._subscriptions, *subscriptions])
             check_reachable(subscription, self._subscriptions)
+        subscribed_topics([*self._subscriptions, *subscriptions])
         self._subscriptions += subscriptions
 
     def check(self) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 
 from ottla.app.commit_schedule import CommitSchedule
 from ottla.app.handlers.batch_handler import BatchHandler
-from ottla.app.handlers.errors import AppError, DeadLetter
+from ottla.app.handlers.errors import AppError, DeadLetter, Drop
 from ottla.app.handlers.handler import Handler
 from ottla.app.handlers.lease import PartitionLease, UnacknowledgedError
 from ottla.app.handlers.message import Message
@@ -223,12 +223,12 @@ class Route:
         address = chosen.reply_topics and ReplyAddress.of(message, chosen.reply_topics)
         if address:
             self._requests[message.offset] = address
-        result = await chosen.handler.call(message, self._await_acknowledgment, self._when_called)
-        if result is not None:
-            if chosen.answers_to:
-                await self._answers.publish(chosen.answers_to, result, message.key)
-            if address:
-                await address.send(self._answers, result)
+        dropped: list[Drop] = []
+        result = await chosen.handler.call(message, self._await_acknowledgment, self._when_called, dropped)
+        if result is not None and chosen.answers_to:
+            await self._answers.publish(chosen.answers_to, result, message.key)
+        if address and not dropped:
+            await address.send(self._answers, result)
         return result
 
     def _choose(self, message: Message) -> HandlerSubscription | None:

@@ -19,6 +19,7 @@ from ottla.retries.dispatcher import DispatchSettings
 
 Filter = Callable[[Message], bool]
 BATCH_MAX = 2000
+_FLAGS = {"a": re.ASCII, "i": re.IGNORECASE, "m": re.MULTILINE, "s": re.DOTALL, "x": re.VERBOSE}
 
 
 class HandlerSettings(NamedTuple):
@@ -69,15 +70,26 @@ class HandlerSubscription(NamedTuple):
 
 
 def subscribed_topics(subscriptions: Sequence[HandlerSubscription]) -> Sequence[str] | re.Pattern[str]:
-    """Return all topics of an app."""
+    """Return all topics of an app. Raises AppError if its patterns do not fit into one."""
     topics = [each for listening in subscriptions for each in listening.topics]
     plain = list(dict.fromkeys(each for each in topics if isinstance(each, str)))
-    patterns = [f"(?:{each.pattern})" for each in topics if isinstance(each, re.Pattern)]
+    patterns = [_with_flags(each) for each in topics if isinstance(each, re.Pattern)]
     if not patterns:
         return plain
     own = "|".join(re.escape(each) for each in topic_names.SUFFIXES)
     of_patterns = f"(?!.*(?:{own})$)(?:{'|'.join(patterns)})"
-    return re.compile("|".join([*map(re.escape, plain), of_patterns]))
+    try:
+        return re.compile("|".join([*map(re.escape, plain), of_patterns]))
+    except re.error as error:
+        raise AppError(f"the patterns {', '.join(patterns)} cannot be combined: {error.msg}; change one") from None
+
+
+def _with_flags(pattern: re.Pattern[str]) -> str:
+    """Return a pattern as a part of a larger one, with flags that apply only to this part."""
+    flags = "".join(letter for letter, flag in _FLAGS.items() if pattern.flags & flag)
+    text = re.sub(r"^(\(\?[aimsux]+\))+", "", pattern.pattern)
+    # A comment ends with its line.
+    return f"(?{flags}:{text}\n)" if pattern.flags & re.VERBOSE else f"(?{flags}:{text})"
 
 
 def subscriptions_of(topic: str, subscriptions: Sequence[HandlerSubscription]) -> Sequence[HandlerSubscription]:

@@ -10,7 +10,7 @@ from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
 from ottla.clock import wall_ms
 from ottla.durations import Duration
-from ottla.payloads.encoding import Encoder, Plain
+from ottla.payloads.encoding import Encoder, Plain, encode, is_lazy_text
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
 from ottla.retries.core.message_id import without_outbox_id
@@ -39,9 +39,11 @@ class ValuePublisher:
     ) -> None:
         """Encode and send a value. due: when consumers get it, None for at once. ttl: counted from then.
 
-        Raises PayloadError if it cannot be encoded, LostPartitionError in a handler that is too late, and errors of the
-        cluster.
+        Raises PayloadError if it cannot be encoded, TypeError for another key or header, LostPartitionError in a
+        handler that is too late, and errors of the cluster.
         """
+        if not (is_lazy_text(key) or isinstance(key, str | bytes | bytearray | memoryview | None)):
+            raise TypeError(f"the key {key!r:.60} is neither text nor bytes: pass str(key)")
         checked_headers_size(headers)
         headers = without_outbox_id(headers)
         if ttl is not None:
@@ -53,5 +55,4 @@ class ValuePublisher:
         check_lease()
         if tracing.is_active:
             headers = tracing.headers(topic, headers)
-        name = key.encode() if isinstance(key, str) else key
-        await (await self._cluster.publish(topic, NewRecord(name, data, headers), partition, due))
+        await (await self._cluster.publish(topic, NewRecord(encode(key), data, headers), partition, due))

@@ -22,7 +22,7 @@ from ottla.database.database import Database
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Blocking
 from ottla.durations import Duration
-from ottla.payloads.encoding import encode
+from ottla.payloads.encoding import encode, encode_key
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header
 from ottla.retries.core.message_id import OUTBOX_ID, without_outbox_id
@@ -152,7 +152,7 @@ def record_columns(
         headers = [*headers, expiry_header(max(time.time_ns() // 1_000_000, deliver_at_ms or 0), ttl, "add(ttl)")]
     return {
         "topic": topic,
-        "key": encode(key),
+        "key": encode_key(key),
         "value": encode(value),
         "headers": msgspec.json.encode([*headers, (OUTBOX_ID, uuid4().hex.encode())]).decode(),
         "deliver_at_ms": deliver_at_ms,

@@ -1,8 +1,11 @@
 """Converts the results of functions to record values."""
 
+import logging
+import sys
 from abc import ABC, abstractmethod
 from datetime import date, datetime, time
 from decimal import Decimal
+from functools import cache
 from typing import Any
 from uuid import UUID
 
@@ -10,6 +13,8 @@ import msgspec
 from google.protobuf.message import EncodeError, Message
 
 from ottla.payloads.errors import PayloadError
+
+log = logging.getLogger("ottla")
 
 AVRO_TYPES = (bytes, bytearray, date, datetime, time, Decimal, UUID)
 
@@ -42,7 +47,32 @@ def encode(value: Any) -> bytes | None:
         return value.encode()
     if isinstance(value, Message):
         return message_bytes(value)
-    return to_json(value)
+    return str(value).encode() if is_lazy_text(value) else to_json(value)
+
+
+def encode_key(key: Any) -> bytes | None:
+    """Convert a key as `encode` does, and warn if it gets JSON's quotes. Raises PayloadError."""
+    data = encode(key)
+    is_json = not (isinstance(key, str | bytes | bytearray | memoryview | Message) or is_lazy_text(key))
+    if is_json and data is not None and data.startswith(b'"'):
+        _warn_of_quotes(type(key).__qualname__)
+    return data
+
+
+@cache
+def _warn_of_quotes(kind: str) -> None:
+    # Without the quotes, the keys of existing programs would move to other partitions.
+    log.warning(
+        "a key of the type %s is written as JSON, with quotes, so it differs from key=str(...). Pass the same type "
+        "everywhere. Text is best, but a change moves keys to other partitions",
+        kind,
+    )
+
+
+def is_lazy_text(value: object) -> bool:
+    """Return whether a value is one of Django's lazy strings, such as the result of `gettext_lazy`."""
+    functional = sys.modules.get("django.utils.functional")
+    return functional is not None and isinstance(value, functional.Promise)
 
 
 def to_json(value: Any) -> bytes:
@@ -70,7 +100,7 @@ def to_data(value: Any) -> Any:
 
 
 def _as_json(value: Any) -> Any:
-    """Convert a pydantic model inside another object."""
+    """Convert what msgspec does not know: a pydantic model, or a special kind of text."""
     return _dumped(value, "json")
 
 
@@ -79,6 +109,9 @@ def _as_data(value: Any) -> Any:
 
 
 def _dumped(value: Any, mode: str) -> Any:
+    if isinstance(value, str) or is_lazy_text(value):
+        # `str` may return a subclass, such as Django's SafeString, which msgspec would refuse again.
+        return str.__str__(str(value))
     dump = getattr(value, "model_dump", None)
     if dump is None:
         raise TypeError(f"{type(value).__qualname__} is not a struct, dataclass or model")

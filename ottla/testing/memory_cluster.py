@@ -327,7 +327,8 @@ class MemoryMember:
             for number in range(len(self._cluster.topics[name]))
             if TopicPartition(name, number) not in self._positions
         ]
-        if fresh:
+        # The app is ready after its first assignment, which is empty if its patterns match no topic yet.
+        if fresh or not self._positions:
             self._positions |= dict.fromkeys(fresh, 0)
             await self._listener.on_assigned(fresh)
 

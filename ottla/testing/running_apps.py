@@ -16,7 +16,7 @@ from ottla.durations import Duration, milliseconds
 from ottla.errors import OttlaError
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.waiting import TimedOutError
-from ottla.payloads.encoding import encode
+from ottla.payloads.encoding import encode, encode_key
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.ports import NewRecord
 from ottla.testing.memory_channels import MemoryChannels
@@ -103,7 +103,7 @@ class RunningApps:
             raise OttlaError(f"{values!r:.60} is a single record; `send` takes a list: [{values!r:.60}]")
         for each in values:
             key, value = each if isinstance(each, tuple) else (None, each)
-            await self.cluster.publish(topic, NewRecord(encode(key), encode(value), ()))
+            await self.cluster.publish(topic, NewRecord(encode_key(key), encode(value), ()))
 
     async def redrive(self, app: App, wanted: Mapping[str, Any]) -> int:
         """Redrive dead letters. Returns their number."""

@@ -9,6 +9,7 @@ from typing import Any, NamedTuple
 
 from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.handler_threads import run_in_handler_thread
+from ottla.app.handlers.options import check_atomic
 from ottla.app.handlers.parameters import parameters
 
 
@@ -118,6 +119,7 @@ class Dependencies:
         if factory in within:
             raise AppError(f"{name} depends on itself")
         if factory not in self._steps:
+            check_atomic(factory, name)
             arguments: list[tuple[str, Any]] = []
             for parameter, annotation, has_default in parameters(factory, name):
                 needed = _factory(annotation)

@@ -12,7 +12,7 @@ from ottla.app.handlers import call_scopes
 from ottla.app.handlers.dependencies import Dependencies
 from ottla.app.handlers.errors import AppError, Drop
 from ottla.app.handlers.handler_threads import run_in_handler_thread
-from ottla.app.handlers.options import is_generator
+from ottla.app.handlers.options import check_atomic, is_generator
 from ottla.app.handlers.parameters import parameters
 from ottla.errors import ErrorCode, OttlaError
 
@@ -35,6 +35,7 @@ class Function:
         self.name = getattr(function, "__qualname__", repr(function))
         if is_generator(function):
             raise self._generator_error()
+        check_atomic(function, self.name)
         wanted = parameters(function, self.name)
         self._dependencies = Dependencies(wanted, provided)
         self.parameters = [

@@ -5,7 +5,7 @@ from typing import Any
 
 from ottla.app.handlers.acknowledgment import Acknowledgment
 from ottla.app.handlers.cancellation import clear_cancellation
-from ottla.app.handlers.errors import AppError
+from ottla.app.handlers.errors import AppError, Drop
 from ottla.app.handlers.function import Function
 from ottla.app.handlers.lease import current_lease
 from ottla.app.handlers.message import Message
@@ -45,13 +45,17 @@ class Handler:
             )
 
     async def call(
-        self, message: Message, when_unsettled: Callable[[Message], None], when_called: Callable[[int], None] | None
+        self,
+        message: Message,
+        when_unsettled: Callable[[Message], None],
+        when_called: Callable[[int], None] | None,
+        dropped: list[Drop],
     ) -> Any:
         """Return the function's result, or None if it raises Drop. Raises PayloadError if the value cannot be
         decoded.
 
         when_unsettled: called if the function has returned without settling its Acknowledgment. when_called: gets
-        the offset just before the function is called.
+        the offset just before the function is called. dropped: gets the Drop.
         """
         given: dict[str, Any] = {}
         if self._decoder is not None:
@@ -61,9 +65,14 @@ class Handler:
         if when_called is not None:
             when_called(message.offset)
         if not self._manual:
-            return await self._function.call(given, {Message: message})
+            return await self._function.call(given, {Message: message}, dropped.append)
         acknowledgment = given[self._acknowledgment] = Acknowledgment()
-        result = await self._function.call(given, {Message: message}, lambda _: acknowledgment.ack())
+
+        def when_dropped(drop: Drop) -> None:
+            dropped.append(drop)
+            acknowledgment.ack()
+
+        result = await self._function.call(given, {Message: message}, when_dropped)
         if not acknowledgment.is_settled:
             await clear_cancellation()
             when_unsettled(message)

@@ -1,11 +1,13 @@
 """Checks the options of an app and its handlers where they are written, and not when the first record needs them."""
 
+import asyncio
 import inspect
 import re
+import sys
 from collections.abc import Callable, Sequence
 from types import UnionType
 
-from ottla.app.handlers.errors import check_option
+from ottla.app.handlers.errors import AppError, check_option
 
 DRAIN_MAX_S = 24 * 86_400
 """The rebalance timeout is a 32-bit number of milliseconds."""
@@ -38,8 +40,31 @@ def check_app(auto_offset_reset: object, drain_s: float, middleware: object, lif
     check_option("App(drain_timeout)", drain_s, "at most 24 days", is_valid=drain_s <= DRAIN_MAX_S)
     is_list = isinstance(middleware, Sequence) and all(callable(each) and not is_generator(each) for each in middleware)
     check_option("App(middleware)", middleware, "a list of async functions without `yield`", is_valid=is_list)
+    for function in middleware if isinstance(middleware, Sequence) else ():
+        check_atomic(function, "a middleware")
     is_factory = lifespan is None or (callable(lifespan) and not is_generator(lifespan))
     check_option("App(lifespan)", lifespan, "a function with @contextlib.asynccontextmanager", is_valid=is_factory)
+
+
+def check_atomic(function: object, name: str) -> None:
+    """Raise AppError if Django's `transaction.atomic` decorates an async function: it would commit before that runs."""
+    transaction = sys.modules.get("django.db.transaction")
+    if transaction is None:
+        return
+    is_atomic = False
+    while function is not None:
+        if is_atomic and asyncio.iscoroutinefunction(function):
+            raise AppError(
+                f"{name}: @transaction.atomic rolls nothing back in an async function. Remove `async`, or put the "
+                "transaction into a plain function and call that with sync_to_async"
+            )
+        if not inspect.isfunction(function):
+            # An object such as `async_to_sync` may run the function that it wraps to its end.
+            return
+        if hasattr(function, "__wrapped__"):
+            variables = inspect.getclosurevars(function).nonlocals.values()
+            is_atomic = is_atomic or any(isinstance(value, transaction.Atomic) for value in variables)
+        function = getattr(function, "__wrapped__", None)
 
 
 def is_generator(function: object) -> bool:

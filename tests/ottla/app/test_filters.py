@@ -206,3 +206,37 @@ def test_a_later_pattern_may_overlap_an_earlier_handler(first: Topic, second: re
     app.listen(first)(charge)
     app.listen(second)(confirm)
     assert [listening.takes(topic) for listening in app._subscriptions] == [False, True]
+
+
+@pytest.mark.parametrize(
+    "pattern",
+    [re.compile("eu-.*", re.IGNORECASE), re.compile("(?i)eu-.*"), re.compile("EU - .*  # a comment", re.VERBOSE)],
+)
+def test_a_pattern_keeps_its_flags_and_they_apply_to_no_other(pattern: re.Pattern[str]) -> None:
+    app, topics = App("shop"), list[str]()
+
+    @app.listen(pattern, re.compile("us-.*"), "asia")
+    async def handle(message: Message) -> None:
+        topics.append(message.topic)
+
+    with TestApp(App("other")) as test:
+        for topic in ("EU-orders", "US-orders", "ASIA"):
+            test.send(topic, [""])
+        with TestApp(app):
+            test.settle()
+    assert topics == ["EU-orders"]
+
+
+def test_patterns_that_cannot_be_combined_raise_where_they_are_written() -> None:
+    app = App("shop")
+    app.listen(re.compile("(?P<region>eu)-orders"))(charge)
+    with pytest.raises(AppError, match="region"):
+        app.listen(re.compile("(?P<region>us)-orders"))(confirm)
+
+
+def test_an_app_whose_pattern_matches_no_topic_is_ready() -> None:
+    app = App("shop")
+    app.listen(re.compile("eu-.*"))(charge)
+    with TestApp(app) as test:
+        test.settle()
+        assert app.health().ready

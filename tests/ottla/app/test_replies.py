@@ -8,7 +8,7 @@ import pytest
 from fastapi import FastAPI
 from fastapi.testclient import TestClient
 
-from ottla import App, DeadLetter, NoReplyError, ReplyError, RetryTopics
+from ottla import App, DeadLetter, Drop, NoReplyError, ReplyError, RetryTopics
 from ottla.testing import TestApp
 
 
@@ -88,3 +88,29 @@ def test_a_web_application_asks_the_app_of_a_test() -> None:
     with TestApp(pricing), TestClient(web) as client:
         assert client.get("/apple").json() == 5
     assert not app.health().ready
+
+
+@pytest.mark.parametrize(("reply_type", "reply"), [(bytes, b""), (int | None, None), (None, None)])
+def test_a_handler_that_returns_none_replies_without_a_value(reply_type: object, reply: object) -> None:
+    app = App("jobs")
+
+    @app.listen("jobs", reply=True, to="results")
+    def run() -> None: ...
+
+    with TestApp(app) as test:
+        assert test.run(app.request("jobs", "", reply_type, timeout="5s")) == reply
+        assert not test.read("results")
+
+
+def test_a_dropped_request_gets_no_reply() -> None:
+    """Another service may answer it."""
+    app = App("jobs")
+
+    @app.listen("jobs", reply=True)
+    async def run() -> None:
+        raise Drop
+
+    with TestApp(app) as test:
+        test.run(app.send("jobs", "", headers=[("kafka_replyTopic", b"web.replies")]))
+        test.settle()
+        assert (app.report().handlers[0].processed, test.read("web.replies")) == (1, [])
