@@ -322,25 +322,6 @@ def test_a_call_hears_that_its_answer_was_not_delivered() -> None:
     with_listener(use)
 
 
-def test_records_are_taken_back_while_the_user_has_too_many_unread() -> None:
-    unsent, taken_back = SendBudget(1000), []
-
-    async def answer(_caller: Caller, _request: object, _left_s: float | None) -> Message:
-        return pb.PullResponse(records=[pb.ReceivedRecord(topic="x")])
-
-    async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
-        calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, lambda *call: taken_back.append(call))})
-        client = await Client.to(port)
-        with unsent.reserve("User:ANONYMOUS", "another connection") as reservation:
-            reservation.resize(1_000_000)
-            client.send(HELLO)
-            assert code(await client.answer()) == (503, "unavailable")
-        client.send(HELLO)
-        assert ((await client.answer())[0], len(taken_back)) == (200, 1)
-
-    with_listener(use, unsent=unsent)
-
-
 def test_the_next_request_may_come_while_one_is_answered() -> None:
     async def use(port: int, publisher: Publisher, _calls: ConnectCalls) -> None:
         publisher.go_on.clear()

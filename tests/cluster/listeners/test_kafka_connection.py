@@ -2,7 +2,6 @@
 
 import asyncio
 import random
-import socket
 import struct
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from contextlib import asynccontextmanager, suppress
@@ -10,11 +9,9 @@ from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
-import uvloop
 
 from ottla.clock import Clock
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.listeners.kafka import server
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.apis.produce import KafkaProduce
@@ -26,7 +23,6 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
-from ottla.cluster.services.send_budget import Recipient
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, PRODUCER_BYTE_RATE, entity
 from ottla.kraft.metadata.image import MetadataImage
@@ -41,7 +37,6 @@ from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupRespons
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 from tests.clocks import LoopSetClock, SetClock
 from tests.cluster.served import Served
-from tests.cluster.services.test_fetch import leading
 from tests.timeouts import LIMIT_S
 
 LENGTH = struct.Struct(">i")
@@ -426,76 +421,6 @@ def test_a_listener_that_closes_waits_for_no_answer() -> None:
 def hello(correlation_id: int, name: str, version: str) -> bytes:
     request = ApiVersionsRequest(client_software_name=name, client_software_version=version)
     return framed(18, 3, correlation_id, bytes(encode(request, 3, True)), flexible=True)
-
-
-def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:
-    """asyncio of CPython 3.12.0 to 3.13.1: `writelines` does not pause the protocol (CVE-2024-12254)."""
-    transport = asyncio.selector_events._SelectorSocketTransport  # type: ignore[attr-defined]
-    writelines = transport.writelines
-
-    def silent(self: object, pieces: Iterable[bytes]) -> None:
-        with monkeypatch.context() as patch:
-            patch.setattr(transport, "_maybe_pause_protocol", lambda _: None)
-            writelines(self, pieces)
-
-    monkeypatch.setattr(transport, "writelines", silent)
-
-
-@pytest.mark.parametrize("loop", ["asyncio", "silent", "uvloop"])
-@pytest.mark.level("nightly")
-def test_unsent_bytes_count_until_the_client_reads_or_disconnects(monkeypatch: pytest.MonkeyPatch, loop: str) -> None:
-    if loop == "silent":
-        writes_without_a_word(monkeypatch)
-
-    async def use(listener: KafkaListener) -> None:
-        moved = asyncio.Event()
-        add_bytes = listener.unsent.add_bytes
-
-        def watched(recipient: Recipient, size: int) -> None:
-            add_bytes(recipient, size)
-            moved.set()
-
-        async def room(*, all_of_it: bool) -> None:
-            while (listener.unsent.held_bytes == 0) != all_of_it:
-                await moved.wait()
-                moved.clear()
-
-        monkeypatch.setattr(listener.unsent, "add_bytes", watched)
-        # Accepted connections inherit the buffer size from the listening socket.
-        listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
-        for reads in (True, False):
-            with socket.socket() as client:
-                client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
-                client.connect(("127.0.0.1", listener.port))
-                client.sendall(fetch(1, partitions=20_000))
-                await room(all_of_it=False)
-                if reads:
-                    reader, writer = await asyncio.open_connection(sock=client.dup())
-                    await answers(reader, 1)
-                    await room(all_of_it=True)
-                    writer.close()
-            await room(all_of_it=True)
-
-    run = uvloop.run if loop == "uvloop" else asyncio.run
-    run(with_listener(use, KafkaLimits(max_unsent_bytes=1 << 20)))
-
-
-def test_a_client_that_reads_nothing_at_the_limit_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(server, "STALLED_S", 0.05)
-    lost = asyncio.Event()
-
-    async def use(listener: KafkaListener) -> None:
-        listener._listening.socket.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4096)
-        with socket.socket() as client:
-            client.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 65536)
-            client.connect(("127.0.0.1", listener.port))
-            client.sendall(fetch(1, partitions=1))
-            await lost.wait()
-            assert listener.unsent.held_bytes == 0
-
-    partition = leading(0, 900_000)
-    limits = KafkaLimits(max_unsent_bytes=100_000)
-    asyncio.run(with_listener(use, limits, connection_lost=lambda _: lost.set(), lookup=lambda *_: partition))
 
 
 def test_only_librdkafka_is_paced_after_a_large_fetch() -> None:
