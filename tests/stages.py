@@ -11,6 +11,8 @@ NIGHTLY = {
     "old-java-clients": r"compat/clients/test_old_clients.py::test_java_client",
     "old-clients": r"compat/clients/test_old_clients.py",
     "exactly-once": r"compat/clients/test_exactly_once.py",
+    "awkward-logs": r"compat/clients/test_awkward_logs.py",
+    "client-failover": r"compat/clients/test_failover.py",
     "kafka-clients": r"compat/clients/",
     "grpc-languages": r"compat/messaging/test_examples.py",
     "grpc-clients": r"compat/(messaging|proxies)/",

@@ -78,9 +78,10 @@ def test_the_table_of_clients_has_the_versions_that_are_pinned() -> None:
         "Quix Streams": QUIX.partition("==")[2],
         "franz-go": re.search(r"twmb/franz-go v(\S+)", go)[1],  # type: ignore[index]
         "sarama": re.search(r"IBM/sarama v(\S+)", go)[1],  # type: ignore[index]
+        "kafka-go": re.search(r"segmentio/kafka-go v(\S+)", go)[1],  # type: ignore[index]
         "kafkajs": node["dependencies"]["kafkajs"],
     }
-    rows = dict(re.findall(r"^\| ([^|]+) \| ([^|]+) \|", KAFKA.read_text(), re.MULTILINE))
+    rows = dict(re.findall(r"^\| ([^|]+) \| (\d[^|]*) \|", KAFKA.read_text(), re.MULTILINE))
     assert {name: rows.get(name) for name in pinned} == pinned
 
 
