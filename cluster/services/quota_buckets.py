@@ -13,13 +13,21 @@ from ottla.clock import Clock
 from ottla.cluster.event_loop.busy_timer import BusyTimer
 from ottla.cluster.security.caller import Caller
 from ottla.errors import ErrorCode, OttlaError
-from ottla.kraft.metadata.client_quotas import CONTROLLER_MUTATION_RATE, IP, REQUEST_PERCENTAGE, quota_of
+from ottla.kraft.metadata.client_quotas import (
+    CONSUMER_BYTE_RATE,
+    CONTROLLER_MUTATION_RATE,
+    IP,
+    REQUEST_PERCENTAGE,
+    quota_of,
+)
 from ottla.kraft.metadata.records import QuotaEntity
 from ottla.kraft.metadata_cache import Metadata
 
 BURST_S = 10.0
 """The size of a burst, in seconds at the quota's rate: Kafka's ten windows of one second."""
 BUCKETS_MAX = 10_000
+GRACE_S = 0.02
+"""A consumer that exceeds its byte rate by less than this still gets records."""
 REQUEST_THROTTLE_MAX_S = 1.0
 """As in Kafka, one throttle for request time lasts at most a window, so that a member does not miss its heartbeats."""
 
@@ -83,6 +91,7 @@ class ClientQuotas:
         self._buckets: OrderedDict[tuple[str, str, str], TokenBucket] = OrderedDict()
         self._checked: Mapping[QuotaEntity, object] = {}
         self._only_addresses = True
+        self._head_start = 0.0
 
     @property
     def none(self) -> bool:
@@ -120,6 +129,18 @@ class ClientQuotas:
     def throttle_s(self, caller: Caller, key: str) -> float:
         """Return the seconds until a client is within its quota `key` again."""
         return self.charge_quota(caller, key, 0)
+
+    def consumer_wait_s(self, caller: Caller) -> float:
+        """Return how long a consumer must wait before it asks for records again; 0 if it may have them now.
+
+        Of the consumers that share a quota, the first to return uses it up. So each gets another head start.
+        """
+        throttle_s = self.throttle_s(caller, CONSUMER_BYTE_RATE)
+        if throttle_s <= GRACE_S:
+            return 0.0
+        # Steps of the golden ratio spread evenly, however many consumers take them in turn.
+        self._head_start = (self._head_start + 0.618034) % 1
+        return throttle_s - GRACE_S * self._head_start
 
     def charge_request_time(self, caller: Caller, busy_s: float) -> None:
         """Count the time for which a request has occupied the event loop. 100 percent is all of its time."""

@@ -16,7 +16,10 @@ from ottla.errors import ErrorCode, OttlaError
 SMALL_BYTES = 256 << 10
 """The size of a small response. A single batch may be larger."""
 PRINCIPAL_FACTOR = 4
-"""A principal whose responses take this many times the limit gets no more records, on any connection."""
+"""A principal whose responses take this many times the limit gets only one response at a time on all connections."""
+TURN_S = 1.0
+"""If that response is not read in this time, the next connection gets one. Without logins all clients have the same
+principal, and gRPC cannot disconnect those that do not read."""
 
 
 class UnreadResponsesError(OttlaError):
@@ -48,6 +51,8 @@ class SendBudget:
         self._by_recipient = Counter[Recipient]()
         self._by_principal = Counter[str]()
         self._waiting: dict[Recipient, asyncio.Event] = {}
+        self._turns: dict[str, tuple[Recipient, asyncio.TimerHandle]] = {}
+        """For principals above their share: who has the current response, and the end of its time."""
         self.exhausted = asyncio.Event()
         """Set while nothing is free."""
 
@@ -65,17 +70,15 @@ class SendBudget:
         free_bytes = self._limit_bytes - (self.held_bytes - own_bytes)
         if free_bytes > 0:
             return max(SMALL_BYTES, free_bytes // 2)
-        if self._by_recipient[recipient] > own_bytes or self._is_over_share(recipient.principal, own_bytes):
-            return 0
-        return SMALL_BYTES
-
-    def _is_over_share(self, principal: str, own_bytes: int = 0) -> bool:
-        return self._by_principal[principal] - own_bytes >= PRINCIPAL_FACTOR * self._limit_bytes
+        has_turn = self._turns.get(recipient.principal, (recipient,))[0] == recipient
+        return SMALL_BYTES if has_turn and self._by_recipient[recipient] <= own_bytes else 0
 
     def add_bytes(self, recipient: Recipient, size: int) -> None:
         """Count bytes for a recipient; a negative size releases them."""
-        principal = recipient.principal
-        was_exhausted, was_over_share = self.exhausted.is_set(), self._is_over_share(principal)
+        principal, was_exhausted = recipient.principal, self.exhausted.is_set()
+        is_over_share = self._by_principal[principal] >= PRINCIPAL_FACTOR * self._limit_bytes
+        if is_over_share and not self._by_recipient[recipient] and principal not in self._turns:
+            self._turns[principal] = recipient, asyncio.get_running_loop().call_later(TURN_S, self._end_turn, principal)
         self.held_bytes += size
         self._by_recipient[recipient] += size
         self._by_principal[principal] += size
@@ -84,12 +87,20 @@ class SendBudget:
         if not self._by_recipient[recipient]:
             del self._by_recipient[recipient]
             self._wake(recipient)
+            if principal in self._turns and self._turns[principal][0] == recipient:
+                self._end_turn(principal)
         if self.held_bytes >= self._limit_bytes:
             self.exhausted.set()
         else:
             self.exhausted.clear()
-        if (was_exhausted and not self.exhausted.is_set()) or (was_over_share and not self._is_over_share(principal)):
+        if was_exhausted and not self.exhausted.is_set():
             for waiting in tuple(self._waiting):
+                self._wake(waiting)
+
+    def _end_turn(self, principal: str) -> None:
+        self._turns.pop(principal)[1].cancel()
+        for waiting in tuple(self._waiting):
+            if waiting.principal == principal and not self._by_recipient[waiting]:
                 self._wake(waiting)
 
     async def wait_for_room(self, recipient: Recipient) -> None:

@@ -76,6 +76,12 @@ def subscribed_topics(subscriptions: Sequence[HandlerSubscription]) -> Sequence[
     patterns = [_with_flags(each) for each in topics if isinstance(each, re.Pattern)]
     if not patterns:
         return plain
+    numbered = [each for each in topics if isinstance(each, re.Pattern) and each.groups][1:]
+    if shifted := next((pattern for pattern in numbered if re.search(r"\\[1-9]", pattern.pattern)), None):
+        raise AppError(
+            f"the pattern {shifted.pattern} refers to a group by number, which changes when the app's patterns are "
+            "combined: name the group, as in (?P<name>...) and (?P=name)"
+        )
     own = "|".join(re.escape(each) for each in topic_names.SUFFIXES)
     of_patterns = f"(?!.*(?:{own})$)(?:{'|'.join(patterns)})"
     try:

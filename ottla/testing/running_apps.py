@@ -142,6 +142,12 @@ class RunningApps:
                 return due_ms
             clock.go_on(clock.next_due_ms)
 
+    @property
+    def _activity(self) -> int:
+        """A number that grows with each read, write and call. A call may end before it ever looks busy."""
+        workers = (worker for runner in self._runners.values() for worker in runner.workers)
+        return self.cluster.moves + sum(sum(counts.calls) for worker in workers for counts in worker.partitions.counts)
+
     async def _until_still(self) -> None:
         """Wait until no handler is running, no record is being sent or read, and nothing changes."""
         cluster = self.cluster
@@ -155,14 +161,19 @@ class RunningApps:
             workers = [each for runner in self._runners.values() for each in runner.workers]
             busy = any(each.partitions.busy for each in workers)
             sending = self._are_sending(real_time.monotonic() - sending_since_s)
-            if not sending or cluster.moves != moves:
+            if not sending or self._activity != moves:
                 sending_since_s = real_time.monotonic()
-            if busy or sending or cluster.moves != moves or not all(each.partitions.ready.is_set() for each in workers):
+            if (
+                busy
+                or sending
+                or self._activity != moves
+                or not all(each.partitions.ready.is_set() for each in workers)
+            ):
                 if waited_s > HANDLER_S and busy:
                     raise TimedOutError(f"a handler has not finished within {HANDLER_S:g} s of real time")
-                if cluster.moves != moves:
+                if self._activity != moves:
                     since_s = real_time.monotonic()
-                moves, still = cluster.moves, 0
+                moves, still = self._activity, 0
                 if busy or sending:
                     await asyncio.sleep(0.0005)
                 continue
@@ -172,7 +183,7 @@ class RunningApps:
                     raise TimedOutError(f"an app has not read its records within {HANDLER_S:g} s of real time")
             elif still >= STILL:
                 await _until_outboxes_are_empty()
-                if cluster.moves == moves:
+                if self._activity == moves:
                     return
 
     def _are_sending(self, waited_s: float) -> bool:

@@ -5,6 +5,7 @@ import inspect
 import re
 import sys
 from collections.abc import Callable, Sequence
+from functools import partial
 from types import UnionType
 
 from ottla.app.handlers.errors import AppError, check_option
@@ -52,6 +53,10 @@ def check_atomic(function: object, name: str) -> None:
     if transaction is None:
         return
     is_atomic = False
+    while inspect.ismethod(function) or isinstance(function, partial):
+        function = function.func if isinstance(function, partial) else function.__func__
+    if callable(function) and not inspect.isroutine(function):
+        function = inspect.getattr_static(type(function), "__call__")
     while function is not None:
         if is_atomic and asyncio.iscoroutinefunction(function):
             raise AppError(

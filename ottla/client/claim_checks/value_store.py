@@ -58,14 +58,19 @@ class ValueStore:
         except (ValueError, msgspec.DecodeError, UnknownFormatError) as error:
             raise ClaimCheckError(f"the claim check is refused: {error}") from None
 
-    async def download(self, topic: str, record: ValueAndHeaders) -> tuple[bytes, tuple[Header, ...]]:
-        """Return the value and headers that the producer has sent. Raises ClaimCheckError."""
+    async def download(
+        self, topic: str, record: ValueAndHeaders, *, needs_folder: bool = True
+    ) -> tuple[bytes, tuple[Header, ...]]:
+        """Return the value and headers that the producer has sent. Raises ClaimCheckError.
+
+        needs_folder: a store whose folder does not exist is unreachable, so the error is retriable.
+        """
         from ottla.object_store.store import MissingObjectError, ObjectStoreError
 
         check = self.accept(topic, record)
         assert self._objects is not None, "checked by `accept`"
         try:
-            stored = await _get(self._objects, check)
+            stored = await (_get(self._objects, check) if needs_folder else self._objects.get(check.key, 0, check.size))
         except MissingObjectError as error:
             raise ClaimCheckError(f"{error}: it has expired, or its producer has another claim.check.url") from error
         except ObjectStoreError as error:

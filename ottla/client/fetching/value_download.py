@@ -60,7 +60,8 @@ class ValueDownload:
 
     async def _download(self, topic: str, record: Record) -> None:
         try:
-            value, headers = await self._store.download(topic, record)
+            # Only the first upload creates the folder. Until then a made-up claim check would stall all partitions.
+            value, headers = await self._store.download(topic, record, needs_folder=False)
             self._result = record._replace(value=value, headers=headers)
         except ClaimCheckError as error:
             if error.retriable:

@@ -7,12 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
+from ottla.cluster.listeners.grpc.guards.throttling import CallThrottle
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
 from ottla.cluster.listeners.kafka.fetch_sessions import FetchSessions
 from ottla.cluster.listeners.kafka.racks import Racks
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.replication.partition import Partition
-from ottla.cluster.services.quota_buckets import BURST_S, ClientQuotas
+from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, SendBudget
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
@@ -39,12 +40,13 @@ class Broker:
         quotas = {entity({USER: None}): {CONSUMER_BYTE_RATE: byte_rate}} if byte_rate else {}
         metadata, clock = MetadataCache(MetadataImage(quotas=quotas)), LoopSetClock()
         self.unsent = SendBudget(limit_bytes)
+        self.quotas = ClientQuotas(metadata, clock)
         self._fetch = KafkaFetch(
             handler(*partitions),
             FetchSessions(random.Random(1), clock),
             metadata,
             Racks(1, metadata, {}),
-            ClientQuotas(metadata, clock),
+            self.quotas,
             self.unsent,
         )
 
@@ -130,8 +132,9 @@ def test_unread_responses_of_others_leave_a_small_response() -> None:
         broker = Broker(leading(0, *[1000] * 600), limit_bytes=MIB)
         broker.unsent.reserve("User:other", 0).resize(5 * MIB)
         assert SMALL_BYTES - 2000 < (await broker.fetch((0, 0))).size <= SMALL_BYTES
-        unread = broker.unsent.reserve(ANYBODY.principal, 1)
-        unread.resize(PRINCIPAL_FACTOR * MIB)
+        broker.unsent.reserve(ANYBODY.principal, 1).resize(PRINCIPAL_FACTOR * MIB)
+        unread = broker.unsent.reserve(ANYBODY.principal, 2)
+        unread.resize(1000)
         assert (await broker.fetch((0, 0), wait_ms=500)).size == 0
         asyncio.get_running_loop().call_later(0.1, unread.resize, 0)
         assert (await broker.fetch((0, 0), wait_ms=500)).size > 0
@@ -154,16 +157,25 @@ def test_new_connections_do_not_evade_the_quota(wait_ms: int) -> None:
     simulate(run())
 
 
-def test_connections_that_share_a_quota_take_turns() -> None:
-    async def consume(broker: Broker, name: str, received: Counter[str]) -> None:
-        while received.total() < 30 * 100_000:
+def test_kafka_and_grpc_consumers_that_share_a_quota_all_get_records() -> None:
+    responses = Counter[str]()
+
+    async def fetch(broker: Broker, name: str) -> None:
+        while responses.total() < 100:
             response = await broker.fetch((0, 0))
-            received[name] += response.size
+            responses[name] += bool(response.size)
             await asyncio.sleep(response.muted_s)
 
-    async def run() -> Counter[str]:
-        broker, received = Broker(leading(0, 100_000), byte_rate=100_000 / BURST_S), Counter[str]()
-        await asyncio.gather(*(consume(broker, name, received) for name in "ab"))
-        return received
+    async def stream(broker: Broker) -> None:
+        while responses.total() < 100:
+            await CallThrottle(broker.quotas, ANYBODY, "StreamFetch").wait_for_quota()
+            broker.quotas.charge_quota(ANYBODY, CONSUMER_BYTE_RATE, 100_000)
+            responses["grpc"] += 1
 
-    assert min(simulate(run()).values()) > 10 * 100_000
+    async def run() -> None:
+        broker = Broker(leading(0, 100_000), byte_rate=12_345)
+        await asyncio.gather(*(fetch(broker, name) for name in "abc"), stream(broker))
+
+    simulate(run())
+    assert len(responses) == 4
+    assert min(responses.values()) >= 10

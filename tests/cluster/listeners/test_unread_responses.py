@@ -12,6 +12,7 @@ from ottla.cluster.listeners.http.connect import ConnectCalls, UnaryCall
 from ottla.cluster.listeners.kafka import server
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.security.caller import Caller
+from ottla.cluster.services import send_budget
 from ottla.cluster.services.send_budget import Recipient, SendBudget
 from ottla.v1 import messaging_pb2 as pb
 from tests.cluster.listeners.test_http_calls import HELLO, PUBLISH, Client, Publisher, code
@@ -90,7 +91,8 @@ def test_a_client_that_reads_nothing_at_the_limit_is_disconnected(monkeypatch: p
     asyncio.run(with_listener(use, limits, connection_lost=lambda _: lost.set(), lookup=lambda *_: partition))
 
 
-def test_records_are_taken_back_while_the_user_has_too_many_unread() -> None:
+def test_records_are_taken_back_while_the_user_has_too_many_unread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(send_budget, "TURN_S", 3600)
     unsent, taken_back = SendBudget(1000), []
 
     async def answer(_caller: Caller, _request: object, _left_s: float | None) -> Message:
@@ -99,8 +101,9 @@ def test_records_are_taken_back_while_the_user_has_too_many_unread() -> None:
     async def use(port: int, _publisher: Publisher, calls: ConnectCalls) -> None:
         calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, answer, lambda *call: taken_back.append(call))})
         client = await Client.to(port)
+        unsent.reserve("User:ANONYMOUS", "a connection").resize(1_000_000)
         with unsent.reserve("User:ANONYMOUS", "another connection") as reservation:
-            reservation.resize(1_000_000)
+            reservation.resize(1000)
             client.send(HELLO)
             assert code(await client.answer()) == (503, "unavailable")
         client.send(HELLO)

@@ -232,6 +232,8 @@ def test_patterns_that_cannot_be_combined_raise_where_they_are_written() -> None
     app.listen(re.compile("(?P<region>eu)-orders"))(charge)
     with pytest.raises(AppError, match="region"):
         app.listen(re.compile("(?P<region>us)-orders"))(confirm)
+    with pytest.raises(AppError, match="by number"):
+        app.listen(re.compile(r"(\w+)-\1"))(confirm)
 
 
 def test_an_app_whose_pattern_matches_no_topic_is_ready() -> None:

@@ -217,7 +217,7 @@ def test_only_calls_of_the_handler_count_towards_the_rate_limit(other: str) -> N
         calls.append(number)
 
     with TestApp(app) as test:
-        test.send("events", [*[other] * 5, 1, *[other] * 5, 2, 3])
+        test.send("events", [*[other] * 50, 1, *[other] * 50, 2, 3])
         test.advance("59s")
         assert calls == [1]
         test.advance("1s")

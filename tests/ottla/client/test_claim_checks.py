@@ -4,6 +4,7 @@ import asyncio
 import json
 import random
 import re
+import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -85,7 +86,9 @@ def test_transactions_the_outbox_and_delays(config: ottla.ClientConfig, topic: s
     assert [record.value for record in read(config, topic, 5)] == [LARGE, b"1", LARGE, b"2", LARGE]
 
 
-@pytest.mark.parametrize("content", [None, LARGE[:-1], LARGE[::-1]], ids=["missing", "truncated", "damaged"])
+@pytest.mark.parametrize(
+    "content", [None, b"", LARGE[:-1], LARGE[::-1]], ids=["missing", "no folder", "truncated", "damaged"]
+)
 def test_a_consumer_stays_at_a_lost_value(
     config: ottla.ClientConfig, topic: str, tmp_path: Path, content: bytes | None
 ) -> None:
@@ -94,6 +97,8 @@ def test_a_consumer_stays_at_a_lost_value(
     path.unlink()
     if content:
         path.write_bytes(content)
+    elif content is not None:
+        shutil.rmtree(tmp_path)
     with sync.Consumer(config) as consumer:
         consumer.assign([(topic, 0)])
         assert [record.value for record in consumer.poll(LIMIT_S)] == [b"before"]

@@ -63,9 +63,16 @@ def logged(function: Callable[[], Any]) -> Callable[[], Any]:
     return call
 
 
+class Billing:
+    @transaction.atomic
+    async def __call__(self) -> None: ...
+
+
 @pytest.mark.parametrize(
     "function",
     [
+        Billing(),
+        Billing().__call__,
         transaction.atomic(charge),
         transaction.atomic(using="other")(charge),
         logged(transaction.atomic(logged(charge))),

@@ -35,7 +35,7 @@ class CallThrottle:
         """Wait until the client is within its quotas. Raises ThrottlingQuotaExceededError."""
         keys = (REQUEST_PERCENTAGE,) if self._key is None else (REQUEST_PERCENTAGE, self._key)
         while True:
-            wait_s, key = max((self._quotas.throttle_s(self._caller, key), key) for key in keys)
+            wait_s, key = max((self._wait_s(key), key) for key in keys)
             if not wait_s:
                 return
             if wait_s > max_wait_s:
@@ -43,6 +43,11 @@ class CallThrottle:
             pause_s = min(max(wait_s, PAUSE_MIN_S), PAUSE_MAX_S)
             max_wait_s -= pause_s
             await asyncio.sleep(pause_s)
+
+    def _wait_s(self, key: str) -> float:
+        if key == CONSUMER_BYTE_RATE:
+            return self._quotas.consumer_wait_s(self._caller)
+        return self._quotas.throttle_s(self._caller, key)
 
     def charge_message(self, key: str, message: object) -> None:
         """Count a message for the quota `key`, if that is the quota of this call."""

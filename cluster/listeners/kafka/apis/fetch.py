@@ -46,8 +46,6 @@ STORAGE_ERROR_FROM = 6
 """From this version on, clients know that KAFKA_STORAGE_ERROR is retriable (KIP-112)."""
 ANY_REPLICA_FROM = 11
 """From this version on, clients accept a preferred replica and may read from followers (KIP-392)."""
-QUOTA_GRACE_S = 0.01
-"""A client that exceeds its byte rate by less than this still gets records."""
 
 
 class KafkaFetch:
@@ -211,10 +209,8 @@ class KafkaFetch:
         if client.connection is not None and client.connection.session_expired:
             # The records may have been appended after the expiry. The client gets them after its next login.
             return False, 0.0
-        throttle_s = self.quotas.throttle_s(client.caller, CONSUMER_BYTE_RATE)
-        if throttle_s > QUOTA_GRACE_S:
-            # Another connection has used the quota. This one continues a moment before that one, so they take turns.
-            return False, throttle_s - QUOTA_GRACE_S / 2
+        if wait_s := self.quotas.consumer_wait_s(client.caller):
+            return False, wait_s
         return True, self.quotas.charge_quota(client.caller, CONSUMER_BYTE_RATE, size)
 
 
