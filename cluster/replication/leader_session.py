@@ -42,6 +42,12 @@ from ottla.storage.log_config import MAX_BATCH_BYTES
 
 # A new high watermark is not urgent: it is sent with the next records, or after this time.
 WATERMARK_DELAY_S = 0.05
+SMALL_FRAME_BYTES, ACK_WAIT_S = 256 << 10, 0.02
+"""After a small frame, the next small one waits for the follower's acknowledgement, but no longer than this.
+
+A frame costs both nodes a gRPC message in each direction and the follower a sync, whatever its size. So the appends of
+many producers share one, as in Nagle's algorithm (RFC 896). A single producer that waits for its commit never waits.
+"""
 
 log = get_logger("replication")
 
@@ -111,6 +117,9 @@ class LeaderSession:
         self._wake = asyncio.Event()
         self._bytes_in_flight = 0
         self._bytes_sent = 0
+        self._new_bytes = 0
+        """The size of the appends since the last frame."""
+        self._next_frame_due = asyncio.Event()
         self._not_cached: dict[int, _Subscription] = {}
         """The subscriptions that wait for the disk. The first one stays here until its records are sent."""
         self._not_cached_changed = asyncio.Event()
@@ -225,6 +234,7 @@ class LeaderSession:
             self._replicas.consider_leave(partition)
 
     def _acked(self, subscription: _Subscription, flushed_offset: int) -> None:
+        self._next_frame_due.set()
         partition = subscription.partition
         state = partition.role
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
@@ -237,11 +247,20 @@ class LeaderSession:
             await self._wake.wait()
             self._wake.clear()
             while self._refusals or (self._ready and self._bytes_in_flight < WINDOW_BYTES):
+                sent_before, self._new_bytes = self._bytes_sent, 0
+                self._next_frame_due.clear()
                 frame = self._next_frame()
-                if frame is not None:
-                    await self._stream.send(frame)
-                else:
-                    await asyncio.sleep(0)
+                is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._ready
+                await (asyncio.sleep(0) if frame is None else self._stream.send(frame))
+                if is_small:
+                    await self._wait_for_ack()
+
+    async def _wait_for_ack(self) -> None:
+        timer = asyncio.get_running_loop().call_later(ACK_WAIT_S, self._next_frame_due.set)
+        try:
+            await self._next_frame_due.wait()
+        finally:
+            timer.cancel()
 
     async def _read_from_disk(self) -> None:
         """Read for one subscription at a time, while the others continue."""
@@ -363,6 +382,9 @@ class LeaderSession:
         subscription = self._subscriptions[number]
         append = subscription.partition.current_append
         self._appended.clear()
+        self._new_bytes += 0 if append is None else len(append.batches)
+        if self._new_bytes >= SMALL_FRAME_BYTES:
+            self._next_frame_due.set()
         if append is not None and append.base_offset == subscription.next_offset:
             self._appended[number] = LogRead(memoryview(append.batches), append.end_offset)
         self._mark_ready(number)

@@ -10,7 +10,7 @@ import pytest
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.replication import frames
 from ottla.cluster.replication.frames import FollowerFrame, ReplicaAck, Subscribe, decode_leader_frame, encode
-from ottla.cluster.replication.leader_session import LeaderSession
+from ottla.cluster.replication.leader_session import ACK_WAIT_S, SMALL_FRAME_BYTES, LeaderSession
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.errors import ErrorCode
@@ -136,6 +136,24 @@ async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") 
         await result
     serving.cancel()
     await asyncio.wait([serving])
+
+
+@pytest.mark.parametrize(("release", "waited_s"), [("ack", 0.003), ("bytes", 0.003), ("nothing", ACK_WAIT_S)])
+def test_small_appends_share_the_frame_after_the_next_acknowledgement(release: str, waited_s: float) -> None:
+    async def work(_state: LeaderState, leader: Partition, here: Pipe) -> None:
+        began_s = asyncio.get_running_loop().time()
+        for _ in range(3):
+            append(leader, b"small")
+            await asyncio.sleep(0.001)
+        if release == "ack":
+            await here.send(encode(FollowerFrame(acks=[ReplicaAck(1, 1, 1)])))
+        elif release == "bytes":
+            append(leader, bytes(SMALL_FRAME_BYTES))
+        (update,) = decode_leader_frame(await here.receive())
+        assert batch_count(update.batches) == 3 + (release == "bytes")
+        assert asyncio.get_running_loop().time() - began_s == pytest.approx(waited_s)
+
+    simulate(_subscribed(work))
 
 
 def test_a_leader_makes_nobody_truncate_while_damage_hides_its_epochs() -> None:
