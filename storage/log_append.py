@@ -22,6 +22,7 @@ from ottla.storage.producers.errors import (
     TransactionCoordinatorFencedError,
 )
 from ottla.storage.producers.producer_state import WINDOW, BatchMetadata, ProducerStates
+from ottla.storage.producers.request_ids import FIRST_ID
 from ottla.storage.segment import Placed
 from ottla.storage.validated_batches import ValidatedBatches, validate_batches
 
@@ -202,6 +203,9 @@ def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerSt
     idempotent = [header.producer_id for _, header in batches if header.producer_id >= 0]
     if not idempotent:
         return []
+    if min(idempotent) >= FIRST_ID and len(set(idempotent)) == len(batches):
+        # Different requests do not depend on each other.
+        return [producers.check(header) for _, header in batches]
     if len(idempotent) > WINDOW:
         raise InvalidRecordError(
             f"{len(idempotent)} batches of idempotent producers in one request; duplicates can only be detected among "

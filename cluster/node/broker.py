@@ -473,6 +473,7 @@ class Broker:
         self.metadata.on_change.add(self.recently_fenced.metadata_changed)
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
+        self.metadata.on_change.add(self.publish.abandon_old_leaders)
         self.follower.on_roles.add(self.coordinators.roles_changed)
         self.follower.on_roles.add(self.object_storage.roles_changed)
         self.follower.on_roles.add(self.pulls.roles_changed)

@@ -45,6 +45,7 @@ class Lifecycle:
                         broker.coordinators.run_coordinators(),
                         broker.transaction_coordinators.run_coordinators(),
                         broker.marker_sender.send_markers(),
+                        broker.publish.rounds.run_rounds(),
                         broker.delays.run_delay_service(),
                         broker.housekeeping.run_housekeeping(),
                         broker.repairs.run_repairs(),

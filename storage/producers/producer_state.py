@@ -123,6 +123,10 @@ class ProducerStates:
         """Return the state of a producer, or None."""
         return self._entries.get(producer_id)
 
+    def has_request(self, producer_id: int) -> bool:
+        """Return whether the request with this id is known."""
+        return self._requests.get(producer_id) is not None
+
     def check(self, header: BatchHeader) -> BatchMetadata | None:
         """Validate a producer's batch before the leader appends it: returns None for a new batch, the old mark for a
         duplicate.

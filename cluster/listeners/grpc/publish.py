@@ -16,10 +16,12 @@ from ottla.cluster.listeners.grpc.bounds import check_entries
 from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.messaging.delays.delay_service import DelayedRequest, DelayService
 from ottla.cluster.messaging.delays.due_time import DueTime
-from ottla.cluster.messaging.publishing.ordered_sender import MAX_WAIT_S
-from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
+from ottla.cluster.messaging.delays.records import DelayTarget
+from ottla.cluster.messaging.publishing.publish_service import PublishService
+from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.cpu_threads import run_in_cpu_thread
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import BatchBuilder
@@ -80,35 +82,28 @@ class GrpcPublish:
         began_ns = perf_counter_ns()
         publishes = await self.encode_batches(caller, request)
         max_wait_s = max_wait_of(time_left_s)
-        if len(publishes) == 1:
-            found = [await self._send(caller, publishes[0], max_wait_s)]
-        else:
-            async with asyncio.TaskGroup() as tasks:
-                sent = [tasks.create_task(self._send(caller, parcel, max_wait_s)) for parcel in publishes]
-            found = [task.result() for task in sent]
-        refusals = [each.error for each in found if each.error is not None]
-        if refusals:
+        outcomes = [self.submit(caller, publish, max_wait_s) for publish in publishes]
+        results = [await outcomes[0]] if len(outcomes) == 1 else await asyncio.gather(*outcomes)
+        offsets = [result for result in results if isinstance(result, int)]
+        if len(offsets) < len(results):
             # A fatal error takes precedence: the client should not learn of it only after a retry.
-            raise min(refusals, key=lambda error: error.retriable)
-        offsets = [each.offsets[0] for each in found]
+            errors = (result for result in results if isinstance(result, OttlaError))
+            raise min(errors, key=lambda error: error.retriable)
         return self.answer(publishes, offsets, began_ns)
 
-    async def _send(self, caller: Caller, parcel: PartitionPublish, max_wait_s: float) -> Published:
-        return await self.send(caller, (parcel,), max_wait_s)
-
-    async def send(self, caller: Caller, publishes: Sequence[PartitionPublish], max_wait_s: float) -> Published:
-        """Publish batches of one partition, all with a due time or all without. Returns the result of
-        `PublishService.publish`.
-        """
-        topic, partition = publishes[0].topic, publishes[0].partition
+    def submit(
+        self, caller: Caller, publish: PartitionPublish, max_wait_s: float, order: PublishOrder | None = None
+    ) -> Outcome:
+        """Begin to publish a request's batch for one partition."""
+        topic, partition, _, batch, partitions, due = publish
         if self._lease is not None and self._lease.has_lost_cluster:
             # The client should soon try another node.
             max_wait_s = min(max_wait_s, max_wait_of(LOST_CLUSTER_S))
-        delayed = [DelayedRequest(each.batch, each.partitions, each.due) for each in publishes if each.due is not None]
-        if delayed:
-            return await self._delays.keep(topic, partition, delayed, max_wait_s)
-        batches = [each.batch for each in publishes]
-        return await self._handler.publish(caller, topic, partition, batches, max_wait_s)
+        if due is None:
+            return self._handler.submit(caller, topic, partition, batch, max_wait_s, order)
+        return self._delays.submit(
+            DelayTarget(topic, partition), DelayedRequest(batch, partitions, due), max_wait_s, order
+        )
 
     async def encode_batches(self, caller: Caller, request: pb.PublishRequest) -> list[PartitionPublish]:
         """Encode a request's records, one batch per partition. Raises AuthorizationError, UnknownTopicError,

@@ -1,9 +1,7 @@
-"""StreamPublish: answers the requests of one client in order.
-
-An `OrderedSender` for each partition keeps its records in order.
-"""
+"""StreamPublish: answers the requests of one client in order. Its records keep their order per partition."""
 
 import asyncio
+from collections import defaultdict
 from time import perf_counter_ns
 from typing import NamedTuple
 
@@ -12,7 +10,7 @@ import grpc.aio
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.publish import GrpcPublish, PartitionPublish
 from ottla.cluster.listeners.grpc.request_memory import StreamMemory
-from ottla.cluster.messaging.publishing.ordered_sender import OrderedSender, Outcome
+from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
 from ottla.errors import OttlaError
 from ottla.v1 import messaging_pb2 as pb
@@ -38,30 +36,27 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
     call.
     """
     memory = StreamMemory(publish.memory, MAX_IN_FLIGHT)
+    session = _PublishStream(publish, caller, context, memory)
     try:
         async with asyncio.TaskGroup() as tasks:
-            session = _PublishStream(publish, caller, context, tasks, memory)
             reading = tasks.create_task(session.read_publications())
             refusal = await session.answer()
             reading.cancel()
-            session.close_publish_stream()
     finally:
+        session.close_publish_stream()
         memory.release_stream_memory()
     if refusal is not None:
         await abort(context, refusal)
 
 
 class _PublishStream:
-    """One client's stream, with one reader, one writer, and an ordered sender for each partition."""
+    """One client's stream, with one reader and one writer."""
 
-    def __init__(
-        self, publish: GrpcPublish, caller: Caller, context: Context, tasks: asyncio.TaskGroup, memory: StreamMemory
-    ) -> None:
+    def __init__(self, publish: GrpcPublish, caller: Caller, context: Context, memory: StreamMemory) -> None:
         self._publish = publish
         self._caller = caller
         self._context = context
-        self._tasks = tasks
-        self._lanes: dict[tuple[str, int, bool], OrderedSender[PartitionPublish]] = {}
+        self._orders = defaultdict[tuple[str, int, bool], PublishOrder](PublishOrder)
         # None marks the end of the stream.
         self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT)
         self._in_flight = memory
@@ -88,15 +83,12 @@ class _PublishStream:
             publishes = await self._publish.encode_batches(self._caller, message.publish)
         except OttlaError as error:
             return _PendingPublish([], [], size, began_ns, error)
-        return _PendingPublish(publishes, [self._sender(each).put(each) for each in publishes], size, began_ns)
+        return _PendingPublish(publishes, [self._submit(publish) for publish in publishes], size, began_ns)
 
-    def _sender(self, parcel: PartitionPublish) -> OrderedSender[PartitionPublish]:
-        # Delayed and immediate records are sent separately.
-        key = parcel.topic, parcel.partition, parcel.due is None
-        found = self._lanes.get(key)
-        if found is None:
-            found = self._lanes[key] = OrderedSender(self._publish, self._caller, self._tasks)
-        return found
+    def _submit(self, publish: PartitionPublish) -> Outcome:
+        # Delayed and immediate records have different destinations.
+        order = self._orders[publish.topic, publish.partition, publish.due is None]
+        return self._publish.submit(self._caller, publish, MAX_WAIT_S, order)
 
     async def answer(self) -> OttlaError | None:
         """Write answers in the order of the requests. Returns the first error."""
@@ -118,6 +110,6 @@ class _PublishStream:
         return None
 
     def close_publish_stream(self) -> None:
-        """Stop all senders. The client must retry what was not answered."""
-        for lane in self._lanes.values():
-            lane.stop_sending()
+        """Stop sending. The client must retry what was not answered."""
+        for order in self._orders.values():
+            order.stop_sending()

@@ -65,7 +65,7 @@ class AssignedPartitions:
     def open(self, tasks: asyncio.TaskGroup) -> None:
         """Run the workers in these tasks."""
         self._tasks = tasks
-        self._logs = NodeLogs(self._node, tasks)
+        self._logs = NodeLogs(self._node)
         self._dead_letters = GroupDeadLetterTopic(self._logs, self._options.subscription.group, self._node.side_topics)
 
     def cancel_workers(self) -> None:

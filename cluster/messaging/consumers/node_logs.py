@@ -1,17 +1,15 @@
 """Gives dispatchers access to all partitions of the cluster."""
 
-import asyncio
-from collections.abc import Awaitable, Sequence
+from collections.abc import Awaitable, Generator, Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import Any
 
 from ottla.cluster.messaging.consumers.batch_unpacker import BatchUnpacker
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore, GetOffsetRange, ReadBatches
-from ottla.cluster.messaging.publishing.ordered_sender import AppendedOffset, OrderedSender
-from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
-from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
+from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.compression import Compression
@@ -21,36 +19,25 @@ from ottla.storage.log_config import MAX_BATCH_BYTES
 from ottla.storage.producers.request_ids import FIRST_ID
 
 
-class _OutgoingBatch(NamedTuple):
-    topic: str
-    partition: int
-    batch: bytes
+class _AppendedOffset:
+    """An awaitable for the offset of a batch, which raises its error. Unlike a coroutine, it need not be awaited."""
 
+    def __init__(self, outcome: Outcome) -> None:
+        self._outcome = outcome
 
-class _LeaderSender:
-    """Sends batches through the publish service."""
-
-    def __init__(self, publish: PublishService) -> None:
-        self._publish = publish
-
-    async def send(self, caller: Caller, parcels: Sequence[_OutgoingBatch], max_wait_s: float) -> Published:
-        """Publish batches for one partition in their order."""
-        topic, partition, _ = parcels[0]
-        batches = [each.batch for each in parcels]
-        return await self._publish.publish(caller, topic, partition, batches, max_wait_s)
+    def __await__(self) -> Generator[Any, None, int]:
+        result = yield from self._outcome.__await__()
+        if isinstance(result, OttlaError):
+            raise result
+        return result
 
 
 class NodeLogs:
-    """Reads and writes any partition; implements `Logs`.
+    """Reads and writes any partition; implements `Logs`. Each client has its own instance."""
 
-    Each client has its own instance, which sends in the client's tasks.
-    """
-
-    def __init__(self, dependencies: ConsumerDependencies, tasks: asyncio.TaskGroup) -> None:
+    def __init__(self, dependencies: ConsumerDependencies) -> None:
         self._node = dependencies
-        self._way = _LeaderSender(dependencies.publish)
-        self._tasks = tasks
-        self._lanes: dict[tuple[str, int], OrderedSender[_OutgoingBatch]] = {}
+        self._orders: dict[tuple[str, int], PublishOrder] = {}
 
     async def send(self, topic: str, partition: int, record: NewRecord) -> Awaitable[int]:
         """Begin to append a record. The returned awaitable gives its offset."""
@@ -66,11 +53,10 @@ class NodeLogs:
         if len(batch) > MAX_BATCH_BYTES:
             # The record came in a compressed batch, and no topic accepts it uncompressed.
             batch = await run_in_cpu_thread(build, compression=Compression.GZIP)
-        key = topic, partition
-        lane = self._lanes.get(key)
-        if lane is None or lane.refusal is not None:
-            lane = self._lanes[key] = OrderedSender(self._way, THIS_BROKER, self._tasks)
-        return AppendedOffset(lane.put(_OutgoingBatch(topic, partition, batch)))
+        order = self._orders.get((topic, partition))
+        if order is None or order.error is not None:
+            order = self._orders[topic, partition] = PublishOrder()
+        return _AppendedOffset(self._node.publish.submit(THIS_BROKER, topic, partition, batch, MAX_WAIT_S, order))
 
     async def read(self, topic: str, partition: int, offset: int, max_bytes: int = 1 << 20) -> Sequence[Record]:
         """Return records from `offset` on.
@@ -112,5 +98,5 @@ class NodeLogs:
 
     def stop_senders(self) -> None:
         """Stop sending."""
-        for lane in self._lanes.values():
-            lane.stop_sending()
+        for order in self._orders.values():
+            order.stop_sending()

@@ -14,8 +14,8 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.messaging.delays.records import DelayKey, DelayTarget, DelayValue, decode
 from ottla.cluster.messaging.delays.requests import RepartitionDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
-from ottla.cluster.messaging.publishing.publish_service import CommittedBatches, retriable_refusal
 from ottla.cluster.messaging.publishing.repeated_requests import check_same
+from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC

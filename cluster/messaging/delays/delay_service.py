@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
-from uuid import UUID
 
 from ottla.clock import Clock
 from ottla.cluster.coordination.placement import partition_for
@@ -15,14 +14,13 @@ from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.delays.reused_ids import ReusedId, ReusedIds
-from ottla.cluster.messaging.publishing.publish_service import (
+from ottla.cluster.messaging.publishing.publish_service import OF_TIME_LEFT, PublishService
+from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
-    OF_TIME_LEFT,
     CommittedBatches,
-    Published,
-    PublishService,
+    Outcome,
+    PublishOrder,
     retriable_refusal,
-    retry_until_committed,
 )
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
@@ -31,7 +29,7 @@ from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.errors import UnknownTopicError
+from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
@@ -44,7 +42,7 @@ LARGEST_BYTES = 4 << 20
 """The largest batch. Copying it into another one blocks the event loop for five milliseconds per megabyte."""
 AGAIN_S = 1.0
 ID_CHECK_SHARE = 0.1
-"""The part of a request's time in which the topic's leader must say whether its id was used before."""
+"""The part of an attempt's time in which the topic's leader must say whether an id was used before."""
 
 
 STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
@@ -95,6 +93,7 @@ class DelayService:
     ) -> None:
         """leader: handles the partitions that this node leads."""
         self._leader = leader
+        self._rounds = publish.rounds
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
         self._reused_ids = ReusedIds(partitions, admin, peers)
         self.clock = clock
@@ -138,52 +137,55 @@ class DelayService:
             return
         await run_in_cpu_thread(validate_batches, batch, config, due.wall_ms)
 
-    async def keep(self, topic: str, partition: int, delayed: Sequence[DelayedRequest], max_wait_s: float) -> Published:
-        """Store records and wait for the commit, as in `PublishService.publish`. Offsets are -1."""
-        found = self._admin.image.topics_by_name.get(topic)
-        if found is None:
-            return Published([], UnknownTopicError(f"there is no topic {topic!r} any more"))
-        where, check_s = DelayTarget(topic, partition), ID_CHECK_SHARE * min(max_wait_s, ATTEMPT_S)
-        try:
-            reused = await self._reused_ids.find(where, [request.batch for request in delayed], check_s)
-        except OttlaError:
-            # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
-            reused = ReusedId()
-        sending = _DelayedSend(self, found.topic_id, where, delayed[: reused.index])
-        stored = await retry_until_committed(sending, f"{DELAYS_TOPIC} for {topic}-{partition}", max_wait_s - check_s)
-        if stored.error is None and reused.index is not None:
-            return Published(stored.offsets, InvalidRecordError(reused.reason))
-        return stored
+    def submit(
+        self, where: DelayTarget, request: DelayedRequest, max_wait_s: float, order: PublishOrder | None
+    ) -> Outcome:
+        """Begin to store records, as in `PublishService.submit`. Their offset is -1."""
+        return self._rounds.submit(_DelayLog(self, where), request, len(request.batch), max_wait_s, order)
 
-    async def send(
-        self, topic_id: UUID, where: DelayTarget, delayed: Sequence[DelayedRequest], timeout_s: float
-    ) -> CommittedBatches:
-        """Send the requests once, to the leader known here."""
+    async def send(self, where: DelayTarget, requests: Sequence[DelayedRequest], timeout_s: float) -> CommittedBatches:
+        """Send the requests once, to the leader known here. Raises UnknownTopicError."""
+        topic = self._admin.image.topics_by_name.get(where.topic)
+        if topic is None:
+            raise UnknownTopicError(f"there is no topic {where.topic!r} any more")
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
             self._wanted.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
+        try:
+            reused = await self._reused_ids.find(
+                where, [request.batch for request in requests], ID_CHECK_SHARE * ATTEMPT_S
+            )
+        except OttlaError:
+            # Delayed records do not need their topic's leader yet. If their id is in use, they get another when due.
+            reused = ReusedId()
+        batches = [
+            DelayedBatch(batch, count, due.wall_ms, due.delay_ms) for batch, count, due in requests[: reused.index]
+        ]
         sent = DelayedBatches(
-            where.topic,
-            topic_id,
-            where.partition,
-            int(OF_TIME_LEFT * timeout_s * 1000),
-            [DelayedBatch(batch, partitions, due.wall_ms, due.delay_ms) for batch, partitions, due in delayed],
+            where.topic, topic.topic_id, where.partition, int(OF_TIME_LEFT * timeout_s * 1000), batches
         )
         try:
-            return await self._leaders.call_target_once(sent, timeout_s)
+            stored = await self._leaders.call_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
+        if stored.refusal is None and reused.index is not None:
+            return CommittedBatches(stored.offsets, Refusal.of(InvalidRecordError(reused.reason)))
+        return stored
 
 
-class _DelayedSend(NamedTuple):
-    """Delayed requests for one partition."""
+class _DelayLog(NamedTuple):
+    """The log of a partition's delayed records as a `Destination`."""
 
-    handler: DelayService
-    topic_id: UUID
+    service: DelayService
     where: DelayTarget
-    delayed: Sequence[DelayedRequest]
 
-    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
-        """Send the requests that are not stored yet."""
-        left = self.delayed[done:]
-        return await self.handler.send(self.topic_id, self.where, left, timeout_s)
+    @property
+    def name(self) -> str:
+        return f"{DELAYS_TOPIC} for {self.where.topic}-{self.where.partition}"
+
+    @property
+    def stops_at_refusal(self) -> bool:
+        return False
+
+    async def attempt(self, requests: Sequence[DelayedRequest], timeout_s: float) -> CommittedBatches:
+        return await self.service.send(self.where, requests, timeout_s)

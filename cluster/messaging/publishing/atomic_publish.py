@@ -15,7 +15,8 @@ import msgspec
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.slices import in_slices
-from ottla.cluster.messaging.publishing.publish_service import Published, PublishNotConfirmedError, PublishService
+from ottla.cluster.messaging.publishing.publish_service import Published, PublishService
+from ottla.cluster.messaging.publishing.rounds import PublishNotConfirmedError
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcEndpoint, RpcMethod
 from ottla.cluster.security.caller import Caller

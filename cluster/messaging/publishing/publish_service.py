@@ -5,18 +5,27 @@ same leader, to the next one, and by the client to another node.
 """
 
 from collections.abc import Sequence
+from itertools import accumulate
 from time import perf_counter_ns
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 import msgspec
 
 from ottla.cluster.errors import NotCaughtUpError
-from ottla.cluster.event_loop.retry import RetryTimeoutError, retry_with_backoff
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.publishing.grouped_appends import GroupedAppends
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
-from ottla.cluster.peers.network import PeerGoneError, PeerRequestTooLargeError, TrafficClass
+from ottla.cluster.messaging.publishing.rounds import (
+    CommittedBatches,
+    Destination,
+    Outcome,
+    PublishNotConfirmedError,
+    PublishOrder,
+    PublishRounds,
+    retriable_refusal,
+)
+from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
@@ -27,26 +36,18 @@ from ottla.cluster.services.leader_locator import PartitionLeaderLocator
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, Produced, ProduceService, PublishedBatches
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.transactions import TransactionService
-from ottla.errors import ErrorCode, OttlaError
+from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
+from ottla.kraft.metadata.image import MetadataImage
+from ottla.records.batch import compression_and_count, parse_header
 from ottla.records.buffer import Buffer
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
-ATTEMPT_S = 1.0
-"""The timeout of one attempt: a leader that does not answer may have been replaced."""
-SLOWEST_BYTES_S = 4 << 20
-"""The slowest network between nodes, in bytes per second, for which the timeout of large batches suffices."""
-RETRY_S = 0.02
 OF_TIME_LEFT = 0.9
 """The leader's share of an attempt's timeout, so that it can still report what it waits for."""
-
-
-class PublishNotConfirmedError(OttlaError):
-    """No leader has confirmed the records in time. They may still be stored; repeat the same request to find out."""
-
-    code = ErrorCode.LEADER_NOT_AVAILABLE
-    retriable = True
+JOINED_BYTES = 1 << 20
+"""Batches up to this total size are joined for one write. Larger ones would gain less than the copy costs."""
 
 
 class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
@@ -58,13 +59,6 @@ class PublishBatches(msgspec.Struct, frozen=True, array_like=True):
     timeout_ms: int
     batches: Sequence[bytes]
     transactional_id: str | None = None
-
-
-class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
-    """The offsets of the first batches, and the refusal of the next one, or None if all were committed."""
-
-    offsets: list[int]
-    refusal: Refusal | None = None
 
 
 PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
@@ -83,86 +77,29 @@ class Published(NamedTuple):
     error: OttlaError | None = None
 
 
-class RepeatableSend(Protocol):
-    """A request to a leader, which may be a different node on each attempt."""
-
-    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
-        """Send all but the first `done` batches once."""
-        ...
-
-
-async def retry_until_committed(
-    sending: RepeatableSend, name: str, max_wait_s: float, attempt_s: float = ATTEMPT_S
-) -> Published:
-    """Retry until everything is committed, something is refused permanently, or the time is over.
-
-    name: the destination, for messages. attempt_s: the timeout of each attempt.
-    """
-    offsets: list[int] = []
-    attempts = 0
-
-    def unknown_outcome(reason: str) -> Published:
-        text = f"{name} {reason}; the records may or may not be stored: send the same again, to any node"
-        return Published(offsets, PublishNotConfirmedError(text))
-
-    async def attempt(timeout_s: float) -> Published:
-        nonlocal attempts
-        attempts += 1
-        committed = await sending.attempt(len(offsets), timeout_s)
-        offsets.extend(committed.offsets)
-        refusal = committed.refusal
-        if refusal is None:
-            return Published(offsets)
-        if refusal.retriable:
-            raise PublishNotConfirmedError(refusal.message)
-        if attempts > 1:
-            # The refusal would say that nothing was stored, but an earlier attempt may have stored it.
-            return unknown_outcome(f"has not confirmed an attempt and has refused the next ({refusal.message})")
-        return Published(offsets, refusal.to_error())
-
-    try:
-        return await retry_with_backoff(attempt, max_wait_s, attempt_s, max_pause_s=RETRY_S)
-    except RetryTimeoutError as error:
-        return unknown_outcome(f"has not confirmed {error}")
-
-
 class PublishLeader:
     """Appends published records on the leader of their partition."""
 
     def __init__(self, produce: ProduceService, transactions: TransactionService) -> None:
         self._transactions = transactions
         self._produce = produce
-        self._rounds = GroupedAppends()
+        self._groups = GroupedAppends()
 
     async def handle_rpc(self, sent: PublishBatches) -> CommittedBatches:
-        """Append the batches, together with those of other requests, and wait for the commit."""
+        """Append the batches up to the first that is refused, along with those of other nodes. Waits for the commit."""
         received_ns = perf_counter_ns()
         if sent.transactional_id is not None:
             # Other requests must not wait for its verification.
-            return await self._append(sent, received_ns, self._transactions.publish_transaction(sent.transactional_id))
-        async with self._rounds.joined():
-            return await self._append(sent, received_ns, None)
+            return await self._commit(sent, received_ns)
+        async with self._groups.joined():
+            return await self._commit(sent, received_ns)
 
-    async def _append(
-        self, sent: PublishBatches, received_ns: int, transaction: ProducerTransaction | None
-    ) -> CommittedBatches:
-        """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
-        results: list[Produced] = []
-        yield_budget = YieldBudget()
-        for batch in sent.batches:
-            part = (PublishedBatches(sent.topic, sent.partition, batch),)
-            if self._produce.needs_steps(sent.caller, part, transaction):
-                results += await self._produce.append_records_in_steps(
-                    sent.caller, part, ACKS_ALL, transaction=transaction
-                )
-            else:
-                results += self._produce.append_records(sent.caller, part, ACKS_ALL, transaction=transaction)
-            latest = results[-1]
-            if latest.duplicate:
-                latest.error = await self._difference(sent.caller, part[0], latest.base_offset)
-            if latest.error is not None:
-                break
-            await yield_budget.pause()
+    async def _commit(self, sent: PublishBatches, received_ns: int) -> CommittedBatches:
+        joined = await self._append(sent, b"".join(sent.batches)) if self._may_join(sent) else None
+        if joined is not None and joined.error is None and not joined.duplicate:
+            results = [joined]
+        else:
+            joined, results = None, await self._append_in_turn(sent)
         await self._produce.wait_for_replicas(results, sent.timeout_ms / 1000, self._produce.traffic)
         self._produce.slow_requests.note_answered("Publish", sent.caller, results, received_ns, perf_counter_ns())
         offsets: list[int] = []
@@ -170,7 +107,48 @@ class PublishLeader:
             if result.error is not None:
                 return CommittedBatches(offsets, Refusal.of(result.error))
             offsets.append(result.base_offset)
+        if joined is not None:
+            counts = (compression_and_count(batch)[1] for batch in sent.batches[:-1])
+            offsets = list(accumulate(counts, initial=joined.base_offset))
         return CommittedBatches(offsets)
+
+    def _may_join(self, sent: PublishBatches) -> bool:
+        """Return whether the batches are small and none is a repetition, so that one write can append them."""
+        if len(sent.batches) < 2 or sent.transactional_id is not None or sum(map(len, sent.batches)) > JOINED_BYTES:
+            return False
+        try:
+            partition = self._produce.partition(sent.caller, PartitionBatches(sent.topic, sent.partition, b""))
+            partition.require_writable(acks_all=True)
+            request_ids = {parse_header(batch).producer_id for batch in sent.batches}
+        except OttlaError:
+            # The first append reports it.
+            return False
+        return len(request_ids) == len(sent.batches) and not any(map(partition.log.has_request, request_ids))
+
+    async def _append_in_turn(self, sent: PublishBatches) -> list[Produced]:
+        """Append the batches one by one and stop at the first refusal: that batch is retried and must come first."""
+        results: list[Produced] = []
+        yield_budget, transaction = YieldBudget(), None
+        if sent.transactional_id is not None:
+            transaction = self._transactions.publish_transaction(sent.transactional_id)
+        for batch in sent.batches:
+            results.append(result := await self._append(sent, batch, transaction))
+            if result.duplicate:
+                repeated = PartitionBatches(sent.topic, sent.partition, batch)
+                result.error = await self._difference(sent.caller, repeated, result.base_offset)
+            if result.error is not None:
+                break
+            await yield_budget.pause()
+        return results
+
+    async def _append(
+        self, sent: PublishBatches, batches: bytes, transaction: ProducerTransaction | None = None
+    ) -> Produced:
+        requests = (PublishedBatches(sent.topic, sent.partition, batches),)
+        if self._produce.needs_steps(sent.caller, requests, transaction):
+            steps = self._produce.append_records_in_steps(sent.caller, requests, ACKS_ALL, transaction=transaction)
+            return (await steps)[0]
+        return self._produce.append_records(sent.caller, requests, ACKS_ALL, transaction=transaction)[0]
 
     async def _difference(self, caller: Caller, sent: PartitionBatches, offset: int) -> OttlaError | None:
         try:
@@ -193,6 +171,7 @@ class PublishService:
         settings: TopicSettings,
     ) -> None:
         """leader: handles the partitions that this node leads."""
+        self.rounds = PublishRounds()
         self._node_id = node_id
         self._settings = settings
         self._leaders = peers.register(PUBLISH, leader, PartitionLeaderLocator(admin))
@@ -258,38 +237,63 @@ class PublishService:
         transactional_id: str | None = None,
     ) -> Published:
         """Return when all batches are committed, when one is refused permanently, or when the time is over."""
-        sending = _BatchesSend(self, caller, topic, partition, batches, transactional_id)
-        attempt_s = ATTEMPT_S + sum(map(len, batches)) / SLOWEST_BYTES_S
-        return await retry_until_committed(sending, f"{topic}-{partition}", max_wait_s, attempt_s)
+        destination, order = _PartitionLeader(self, caller, topic, partition, transactional_id), PublishOrder()
+        offsets: list[int] = []
+        try:
+            for outcome in [self.rounds.submit(destination, batch, len(batch), max_wait_s, order) for batch in batches]:
+                result = await outcome
+                if isinstance(result, OttlaError):
+                    return Published(offsets, result)
+                offsets.append(result)
+            return Published(offsets)
+        finally:
+            order.stop_sending()
+
+    def submit(
+        self, caller: Caller, topic: str, partition: int, batch: bytes, max_wait_s: float, order: PublishOrder | None
+    ) -> Outcome:
+        """Begin to publish a batch, after the caller's earlier ones for this partition."""
+        return self.rounds.submit(
+            _PartitionLeader(self, caller, topic, partition), batch, len(batch), max_wait_s, order
+        )
+
+    def abandon_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
+        """Send again to partitions whose leader has changed. One that hangs would hold them until the timeout."""
+
+        def has_new_leader(destination: Destination) -> bool:
+            if not isinstance(destination, _PartitionLeader):
+                return False
+            before, after = (image.partition(destination.topic, destination.partition) for image in (old, new))
+            return before is not None and after is not None and before.leader != after.leader
+
+        self.rounds.abandon_attempts(has_new_leader)
 
     async def send(self, sent: PublishBatches, timeout_s: float) -> CommittedBatches:
-        """Send the batches once, to the leader known here."""
+        """Send the batches once, to the leader known here. Raises UnknownTopicError, PeerRequestTooLargeError."""
         try:
             return await self._leaders.call_target_once(sent, timeout_s)
         except PeerGoneError as error:
             return retriable_refusal(str(error))
-        except (UnknownTopicError, PeerRequestTooLargeError) as error:
-            return CommittedBatches([], Refusal.of(error))
 
 
-class _BatchesSend(NamedTuple):
-    """Batches for one partition."""
+class _PartitionLeader(NamedTuple):
+    """The leader of a partition as a `Destination`. It checks the caller's rights, so each caller has its own."""
 
-    handler: PublishService
+    service: PublishService
     caller: Caller
     topic: str
     partition: int
-    batches: Sequence[bytes]
-    transactional_id: str | None
+    transactional_id: str | None = None
 
-    async def attempt(self, done: int, timeout_s: float) -> CommittedBatches:
-        """Send the batches that are not committed yet."""
+    @property
+    def name(self) -> str:
+        return f"{self.topic}-{self.partition}"
+
+    @property
+    def stops_at_refusal(self) -> bool:
+        return True
+
+    async def attempt(self, batches: Sequence[bytes], timeout_s: float) -> CommittedBatches:
         timeout_ms = int(OF_TIME_LEFT * timeout_s * 1000)
-        left = self.batches[done:]
-        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, left, self.transactional_id)
-        return await self.handler.send(sent, timeout_s)
-
-
-def retriable_refusal(reason: str) -> CommittedBatches:
-    """Return a refusal after which the same request may be sent again, whether or not it was stored."""
-    return CommittedBatches([], Refusal.of(PublishNotConfirmedError(reason)))
+        sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, batches, self.transactional_id)
+        return await self.service.send(sent, timeout_s)

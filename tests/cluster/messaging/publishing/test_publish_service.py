@@ -2,26 +2,19 @@
 
 import asyncio
 from typing import Any
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.failover.log_settings import TopicSettings
-from ottla.cluster.messaging.publishing.publish_service import (
-    CommittedBatches,
-    PublishBatches,
-    PublishLeader,
-    PublishService,
-    retriable_refusal,
-    retry_until_committed,
-)
+from ottla.cluster.messaging.publishing.publish_service import PublishBatches, PublishLeader, PublishService
+from ottla.cluster.messaging.publishing.rounds import CommittedBatches
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import PartitionBatches, ProduceService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.effective_config import topic_resource
-from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.lab.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
@@ -47,7 +40,7 @@ def sent(*names: str) -> PublishBatches:
 
 def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
     """Leadership returns between two requests. Appending the second would put it before the first forever."""
-    partition, refusals = leading(), [NotLeaderOrFollowerError("not yet")]
+    partition, refusals = leading(), [NotLeaderOrFollowerError(f"not yet: {step}") for step in ("append", "join")]
 
     def find(_topic: str, _index: int) -> Partition:
         if refusals:
@@ -147,14 +140,17 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
         simulate(handler.check_size("t", bytes(4_000_000)))
 
 
-def test_a_refusal_after_an_unconfirmed_attempt_is_reported_as_an_unknown_outcome() -> None:
-    refused = CommittedBatches([], Refusal.of(BatchTooLargeError("the limit was lowered")))
+def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None:
+    async def run() -> None:
+        partition, writes = leading(), Mock()
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+        partition.on_append.add(writes)
+        partition.on_append.add(lambda: flush(partition))
+        batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
+        committed = await leader.handle_rpc(PublishBatches(ANYBODY, "t", 0, 100, batches[:7]))
+        assert (committed, writes.call_count) == (CommittedBatches([0, 1, 3, 6, 10, 15, 21]), 1)
+        again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]])
+        assert await leader.handle_rpc(again) == CommittedBatches([28, 3, 28])
+        assert partition.log.log_end_offset == 36
 
-    def error_after(*responses: CommittedBatches) -> tuple[bool, bool]:
-        error = simulate(retry_until_committed(Mock(attempt=AsyncMock(side_effect=responses)), "t-0", 5.0)).error
-        assert error is not None
-        assert "the limit was lowered" in str(error)
-        return error.retriable, "may or may not be stored" in str(error)
-
-    assert error_after(refused) == (False, False)
-    assert error_after(retriable_refusal("the leader has gone"), refused) == (True, True)
+    simulate(run())

@@ -1,0 +1,142 @@
+"""Batches share rounds, and each keeps its own outcome, deadline and order."""
+
+import asyncio
+from collections.abc import Awaitable, Callable, Sequence
+
+import pytest
+
+from ottla.cluster.messaging.publishing.rounds import (
+    CommittedBatches,
+    Outcome,
+    PublishNotConfirmedError,
+    PublishOrder,
+    PublishRounds,
+    retriable_refusal,
+)
+from ottla.kraft.metadata.errors import Refusal
+from ottla.lab.loop import simulate
+from ottla.storage.errors import BatchTooLargeError
+
+COMMIT_S = 0.005
+
+
+class Leader:
+    """Appends strings, and refuses those that begin with "!". failures: the next attempts are not confirmed."""
+
+    name, stops_at_refusal = "t-0", True
+
+    def __init__(self, rounds: PublishRounds) -> None:
+        self._rounds = rounds
+        self.attempts: list[list[str]] = []
+        self.log: list[str] = []
+        self.failures = 0
+        self.hangs = False
+
+    def submit(self, batch: str, max_wait_s: float = 30, order: PublishOrder | None = None) -> Outcome:
+        return self._rounds.submit(self, batch, 1, max_wait_s, order)
+
+    async def attempt(self, batches: Sequence[str], timeout_s: float) -> CommittedBatches:
+        self.attempts.append(list(batches))
+        await asyncio.sleep(timeout_s if self.hangs else COMMIT_S)
+        if self.hangs or self.failures:
+            self.failures = max(0, self.failures - 1)
+            return retriable_refusal("no replicas")
+        offsets: list[int] = []
+        for batch in batches:
+            if batch.startswith("!"):
+                return CommittedBatches(offsets, Refusal.of(BatchTooLargeError(batch)))
+            offsets.append(len(self.log))
+            self.log.append(batch)
+        return CommittedBatches(offsets)
+
+
+def with_rounds(test: Callable[[PublishRounds], Awaitable[None]]) -> Callable[[], None]:
+    async def run() -> None:
+        rounds = PublishRounds()
+        async with asyncio.TaskGroup() as tasks:
+            running = tasks.create_task(rounds.run_rounds())
+            await asyncio.sleep(0)
+            await test(rounds)
+            running.cancel()
+
+    return lambda: simulate(run())
+
+
+async def seconds_of(outcome: Outcome) -> float:
+    began_s = asyncio.get_running_loop().time()
+    await outcome
+    return asyncio.get_running_loop().time() - began_s
+
+
+@with_rounds
+async def test_a_batch_alone_never_waits_and_those_that_arrive_meanwhile_share_a_round(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    assert await seconds_of(leader.submit("alone")) == pytest.approx(COMMIT_S)
+    outcomes = [leader.submit("a")]
+    for batch in "bcd":
+        await asyncio.sleep(COMMIT_S / 5)
+        outcomes.append(leader.submit(batch))
+    assert await asyncio.gather(*outcomes) == [1, 2, 3, 4]
+    assert leader.attempts == [["alone"], ["a"], ["b", "c", "d"]]
+
+
+@with_rounds
+async def test_an_invalid_or_cancelled_batch_affects_only_its_own_sender(rounds: PublishRounds) -> None:
+    leader, stream = Leader(rounds), PublishOrder()
+    outcomes = [leader.submit(batch, order=stream if "s" in batch else None) for batch in ("s1", "a", "!s", "!", "s2")]
+    leader.submit("cancelled").cancel()
+    results = await asyncio.gather(*outcomes, leader.submit("b"))
+    assert [result if isinstance(result, int) else str(result) for result in results] == [0, 1, "!s", "!", "!s", 2]
+    assert leader.log == ["s1", "a", "b"]
+
+
+@with_rounds
+async def test_many_invalid_batches_are_not_sent_again_and_again(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    await asyncio.gather(*(leader.submit("!") for _ in range(400)))
+    assert sum(map(len, leader.attempts)) < 3 * 400
+
+
+@with_rounds
+async def test_nothing_overtakes_a_batch_that_is_retried(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    leader.failures, first = 3, leader.submit("a")
+    await asyncio.sleep(2 * COMMIT_S)
+    assert (await leader.submit("b"), await first) == (1, 0)
+
+
+@with_rounds
+async def test_a_refusal_after_an_unconfirmed_attempt_is_reported_as_an_unknown_outcome(rounds: PublishRounds) -> None:
+    leader = Leader(rounds)
+    leader.failures = 1
+    error = await leader.submit("!the limit was lowered")
+    assert isinstance(error, PublishNotConfirmedError)
+    assert "the limit was lowered" in str(error)
+    assert "may or may not be stored" in str(error)
+
+
+@with_rounds
+async def test_a_hanging_leader_delays_no_other_and_each_batch_has_its_own_deadline(rounds: PublishRounds) -> None:
+    hanging, other = Leader(rounds), Leader(rounds)
+    hanging.hangs = True
+    patient, hurried = hanging.submit("a"), hanging.submit("b", max_wait_s=0.3)
+    assert await seconds_of(other.submit("c")) == pytest.approx(COMMIT_S)
+    assert await seconds_of(hurried) == pytest.approx(0.3 - COMMIT_S)
+    assert isinstance(hurried.result(), PublishNotConfirmedError)
+    hanging.hangs = False
+    rounds.abandon_attempts(lambda destination: destination is hanging)
+    assert await seconds_of(patient) < 0.05
+    assert hanging.log == ["a"]
+
+
+def test_a_node_that_stops_fails_what_waits() -> None:
+    async def run() -> None:
+        rounds = PublishRounds()
+        leader, running = Leader(rounds), asyncio.create_task(rounds.run_rounds())
+        await asyncio.sleep(0)
+        before = leader.submit("a")
+        running.cancel()
+        assert isinstance(await before, PublishNotConfirmedError)
+        assert isinstance(await leader.submit("b"), PublishNotConfirmedError)
+
+    simulate(run())
