@@ -1,26 +1,23 @@
 // Publishes each line of its input, with the first word as the key. Arguments: ADDRESSES TOPIC.
-import { randomUUID } from "node:crypto";
 import { createInterface } from "node:readline";
-import { promisify } from "node:util";
 import { Nodes } from "./nodes.js";
-
-// Stores a record once. All attempts have the same id, which the cluster remembers for five minutes.
-async function publish(nodes, topic, record) {
-  const request = { topic, records: [record], requestId: randomUUID() };
-  for (let attempt = 0; attempt < 100; attempt++) {
-    try {
-      const send = promisify(nodes.current.Publish).bind(nodes.current);
-      return (await send(request, { deadline: Date.now() + 2000 })).records[0];
-    } catch (error) {
-      await nodes.failOver(error);
-    }
-  }
-  throw new Error("no node has confirmed the record: it may or may not be stored");
-}
+import { Publisher } from "./publisher.js";
 
 const [addresses, topic] = process.argv.slice(2);
-const nodes = new Nodes(addresses);
+const publisher = new Publisher(new Nodes(addresses), topic);
+
+async function publishLine(line) {
+  try {
+    const { partition, offset } = await publisher.publish({ keyText: line.split(" ")[0], valueText: line });
+    console.log(`${partition} ${offset} ${line}`);
+  } catch (error) {
+    console.error(`not confirmed: ${line.slice(0, 40)}: ${error.message}`);
+    process.exitCode = 1;
+  }
+}
+
+// Lines can share a request, because the loop waits only after 1,000 of them. That keeps the queue from filling up.
+const results = [];
 for await (const line of createInterface({ input: process.stdin })) {
-  const { partition, offset } = await publish(nodes, topic, { keyText: line.split(" ")[0], valueText: line });
-  console.log(`${partition} ${offset} ${line}`);
+  if (results.push(publishLine(line)) === 1000) await Promise.all(results.splice(0));
 }

@@ -4,6 +4,7 @@ With `-s`, the tests print how long each fault has interrupted the programs.
 """
 
 import base64
+import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -16,6 +17,7 @@ import pytest
 from ottla import Embedded
 from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin
+from tests.compat.clients.programs import BUILD_S
 from tests.compat.messaging.programs import (
     GROUP,
     Programs,
@@ -29,19 +31,23 @@ from tests.compat.messaging.programs import (
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.timeouts import LIMIT_S
+from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
 NEEDS = {
-    "python": (), "go": ("go",), "java": ("java",), "node": ("node",), "typescript": ("node",),
+    "go": ("go",), "java": ("java",), "node": ("node",), "python": (), "typescript": ("node",),
     "rust": ("rust",), "cpp": ("cpp",), "ruby": ("ruby",), "csharp": ("dotnet",), "php": ("php",),
 }  # fmt: skip
+LANGUAGES = {name: pytest.param(name, marks=pytest.mark.needs(*needs)) for name, needs in NEEDS.items()}
+BATCHING = [LANGUAGES[name] for name in ("go", "java", "node")]
+"""These come first in NEEDS, because pytest shares a build between tests by the position of its parameter."""
 TOPIC = "orders"
 
 NodeAction = Callable[[LocalCluster, int], int]
 
 
-@pytest.fixture(scope="module", params=[pytest.param(name, marks=pytest.mark.needs(*NEEDS[name])) for name in NEEDS])
+@pytest.fixture(scope="module", params=LANGUAGES.values())
 def programs(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Programs:
     return build(request.param, tmp_path_factory.mktemp(request.param))
 
@@ -179,6 +185,46 @@ def test_a_group_goes_on_when_a_node_and_a_worker_die(
     assert not set(settled) & set(lines[len(settled) :]), "a committed record was delivered again"
     assert numbers_by_key(lines) == {f"customer-{key}": [*range(key, 100, 10)] * 2 for key in range(10)}
     assert len(stored(cluster)) == 200
+
+
+@pytest.mark.parametrize("programs", BATCHING, indirect=True)
+def test_records_share_requests_and_an_invalid_one_fails_alone(programs: Programs, cluster: LocalCluster) -> None:
+    """Only the leader of its partition refuses a record without a key, while the other partitions store theirs."""
+    ottla(cluster, "topics", "create", TOPIC, "--partitions", "3", "--config", "cleanup.policy=compact")
+    small = input_lines(range(3000)).splitlines()
+    # Together, these exceed max.message.bytes several times in one partition.
+    large = [f"large {number:0100000}" for number in range(50)]
+    without_key, too_large = " without-key", "too-large " + "x" * 2**20
+    lines = [*small[:1500], without_key, *small[1500:2500], too_large, *small[2500:], *large]
+    done = subprocess.run(
+        [*programs.publish, addresses(programs, cluster), TOPIC],
+        cwd=programs.folder,
+        input="\n".join(lines) + "\n",
+        capture_output=True,
+        text=True,
+        timeout=LIMIT_S,
+        check=False,
+    )
+    assert done.returncode == 1
+    assert sorted(re.findall(r"not confirmed: +([a-z-]+)", done.stderr)) == ["too-large", "without-key"]
+    confirmed = [tuple(line.split()) for line in done.stdout.splitlines()]
+    assert [f"{key} {number}" for _, _, key, number in confirmed] == small + large
+    records = stored(cluster)
+    assert sorted(records) == sorted(confirmed)
+    assert numbers_by_key([record for record in records if record[2] != "large"]) == {
+        f"customer-{key}": [*range(key, 3000, 10)] for key in range(10)
+    }
+    # A node gives one timestamp to all records of a request.
+    timestamps = ottla(cluster, "consume", TOPIC, "--from-beginning", "-e", "-f", "%T\n").split()
+    assert len(set(timestamps)) < len(records) / 10
+
+
+@pytest.mark.parametrize("programs", [LANGUAGES["go"]], indirect=True)
+def test_the_benchmark_of_concurrent_callers_runs(programs: Programs, cluster: LocalCluster) -> None:
+    ottla(cluster, "topics", "create", TOPIC)
+    command = ["go", "run", str(ROOT / "benchmarks/batching.go"), addresses(programs, cluster), TOPIC, "200ms"]
+    output = subprocess.check_output(command, cwd=programs.folder, text=True, timeout=BUILD_S)
+    assert re.fullmatch(r"[1-9]\d* records/s\n", output)
 
 
 def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Programs, cluster: LocalCluster) -> None:

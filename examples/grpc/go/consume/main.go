@@ -4,6 +4,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"log"
 	"os"
 	"time"
 
@@ -45,6 +46,8 @@ func consume(ctx context.Context, client pb.MessagingServiceClient, topic string
 func main() {
 	ctx, cluster := nodes.Connect(context.Background(), os.Args[1])
 	for {
-		cluster.FailOver(consume(ctx, cluster.Current(), os.Args[2]))
+		if err := consume(ctx, cluster.Current(), os.Args[2]); !cluster.FailOver(err) {
+			log.Fatal(err)
+		}
 	}
 }

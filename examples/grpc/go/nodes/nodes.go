@@ -55,13 +55,14 @@ func (n *Nodes) Current() pb.MessagingServiceClient {
 	return n.clients[n.current]
 }
 
-// FailOver changes to the next node. It exits after an error that every node would return.
-func (n *Nodes) FailOver(err error) {
+// FailOver changes to the next node. It returns false for an error that every node would return.
+func (n *Nodes) FailOver(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.PermissionDenied, codes.Unauthenticated:
-		log.Fatal(err)
+		return false
 	}
 	log.Print(err)
 	n.current = (n.current + 1) % len(n.clients)
 	time.Sleep(250 * time.Millisecond)
+	return true
 }

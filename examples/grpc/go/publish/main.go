@@ -4,45 +4,48 @@ package main
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
-	"errors"
 	"fmt"
 	"log"
+	"math"
 	"os"
 	"strings"
-	"time"
 
 	"example.com/fruit/nodes"
 	pb "example.com/fruit/ottla/v1"
+	"example.com/fruit/publisher"
 )
 
-// publish stores a record once. All attempts have the same id, which the cluster remembers for five minutes.
-func publish(ctx context.Context, cluster *nodes.Nodes, topic string, record *pb.Record) (*pb.PublishedRecord, error) {
-	request := &pb.PublishRequest{Topic: topic, Records: []*pb.Record{record}, RequestId: rand.Text()}
-	for range 100 {
-		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		response, err := cluster.Current().Publish(attempt, request)
-		cancel()
-		if err == nil {
-			return response.Records[0], nil
-		}
-		cluster.FailOver(err)
-	}
-	return nil, errors.New("no node has confirmed the record: it may or may not be stored")
+type queuedLine struct {
+	text   string
+	result <-chan publisher.Result
 }
 
-func main() {
-	ctx, cluster := nodes.Connect(context.Background(), os.Args[1])
+// publishInput does not wait for results, so that lines can share a request.
+func publishInput(batching *publisher.Publisher, queued chan<- queuedLine) {
+	defer close(queued)
 	lines := bufio.NewScanner(os.Stdin)
+	lines.Buffer(nil, math.MaxInt)
 	for lines.Scan() {
-		key, _, _ := strings.Cut(lines.Text(), " ")
-		stored, err := publish(ctx, cluster, os.Args[2], &pb.Record{KeyText: key, ValueText: lines.Text()})
-		if err != nil {
-			log.Fatal(err)
-		}
-		fmt.Println(stored.Partition, stored.Offset, lines.Text())
+		line := lines.Text()
+		key, _, _ := strings.Cut(line, " ")
+		queued <- queuedLine{line, batching.Publish(&pb.Record{KeyText: key, ValueText: line})}
 	}
 	if err := lines.Err(); err != nil {
 		log.Fatal(err)
 	}
+}
+
+func main() {
+	ctx, cluster := nodes.Connect(context.Background(), os.Args[1])
+	queued, exitCode := make(chan queuedLine, 1000), 0
+	go publishInput(publisher.Start(ctx, cluster, os.Args[2]), queued)
+	for line := range queued {
+		if result := <-line.result; result.Err != nil {
+			log.Printf("not confirmed: %.40s: %v", line.text, result.Err)
+			exitCode = 1
+		} else {
+			fmt.Println(result.Partition, result.Offset, line.text)
+		}
+	}
+	os.Exit(exitCode)
 }

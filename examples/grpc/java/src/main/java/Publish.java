@@ -1,36 +1,23 @@
-import static java.util.concurrent.TimeUnit.SECONDS;
-
-import dev.ottla.v1.PublishRequest;
-import dev.ottla.v1.PublishedRecord;
 import dev.ottla.v1.Record;
-import io.grpc.StatusException;
 import java.util.Scanner;
-import java.util.UUID;
-import java.util.concurrent.TimeoutException;
+import java.util.concurrent.CompletableFuture;
 
 /** Publishes each line of its input, with the first word as the key. Arguments: ADDRESSES TOPIC. */
 class Publish {
-  /** Stores a record once. All attempts have the same id, which the cluster remembers for five minutes. */
-  static PublishedRecord publish(Nodes nodes, String topic, Record record) throws Exception {
-    var id = UUID.randomUUID().toString();
-    var request = PublishRequest.newBuilder().setTopic(topic).addRecords(record).setRequestId(id).build();
-    for (int attempt = 0; attempt < 100; attempt++) {
-      try {
-        return nodes.current().withDeadlineAfter(2, SECONDS).publish(request).getRecords(0);
-      } catch (StatusException error) {
-        nodes.failOver(error.getStatus());
-      }
-    }
-    throw new TimeoutException("no node has confirmed the record: it may or may not be stored");
-  }
-
   public static void main(String[] args) throws Exception {
-    var nodes = new Nodes(args[0]);
+    var publisher = new Publisher(new Nodes(args[0]), args[1]);
+    var allConfirmed = CompletableFuture.completedFuture(true);
     for (var lines = new Scanner(System.in); lines.hasNextLine(); ) {
       var line = lines.nextLine();
       var record = Record.newBuilder().setKeyText(line.split(" ", 2)[0]).setValueText(line).build();
-      var stored = publish(nodes, args[1], record);
-      System.out.println(stored.getPartition() + " " + stored.getOffset() + " " + line);
+      // The loop does not wait for the result, so that lines can share a request.
+      var confirmed = publisher.publish(record).handle((stored, error) -> {
+        if (error != null) System.err.printf("not confirmed: %.40s: %s%n", line, error.getMessage());
+        else System.out.println(stored.getPartition() + " " + stored.getOffset() + " " + line);
+        return error == null;
+      });
+      allConfirmed = allConfirmed.thenCombine(confirmed, Boolean::logicalAnd);
     }
+    System.exit(allConfirmed.join() ? 0 : 1);
   }
 }
