@@ -31,7 +31,7 @@ ROUND_BYTES, ROUND_BATCHES = 4 << 20, 500
 
 Outcome = asyncio.Future[int | OttlaError]
 """A batch's first offset, or its error. After a retriable error the same batch may be sent again, to any node.
-Cancel it to send the batch no more."""
+Cancel it to send the batch no more, unless it has a `PublishOrder`."""
 
 
 class PublishNotConfirmedError(OttlaError):
@@ -91,6 +91,11 @@ class _PendingBatch(msgspec.Struct, eq=False):
     is_in_doubt: bool = False
     """An attempt may have stored it."""
 
+    @property
+    def is_wanted(self) -> bool:
+        # Later batches of an order depend on this one, even if nobody waits for it.
+        return not self.outcome.done() or (self.order is not None and self.order.error is None)
+
     def fail(self, error: OttlaError) -> None:
         if self.order is not None:
             self.order.error = self.order.error or error
@@ -117,7 +122,7 @@ class _Queue:
             pending = waiting.popleft()
             if pending.order is not None and pending.order.error is not None:
                 pending.fail(pending.order.error)
-            elif not pending.outcome.done():
+            elif pending.is_wanted:
                 self.sending.append(pending)
                 size += pending.size
         return size
@@ -228,7 +233,7 @@ class PublishRounds:
         now_s, next_s = max(due_s, asyncio.get_running_loop().time()), math.inf
         for queue in self._queues.values():
             for pending in chain(queue.sending, queue.waiting):
-                if pending.outcome.done():
+                if not pending.is_wanted:
                     continue
                 if pending.deadline_s > now_s:
                     next_s = min(next_s, pending.deadline_s)

@@ -91,6 +91,16 @@ async def test_an_invalid_or_cancelled_batch_affects_only_its_own_sender(rounds:
 
 
 @with_rounds
+async def test_an_order_has_no_gap_where_nobody_waits_for_a_batch(rounds: PublishRounds) -> None:
+    leader, order = Leader(rounds), PublishOrder()
+    leader.submit("a", order=order).cancel()
+    assert await leader.submit("b", order=order) == 1
+    leader.hangs = True
+    leader.submit("c", max_wait_s=1, order=order).cancel()
+    assert await seconds_of(leader.submit("d", order=order)) < 2
+
+
+@with_rounds
 async def test_many_invalid_batches_are_not_sent_again_and_again(rounds: PublishRounds) -> None:
     leader = Leader(rounds)
     await asyncio.gather(*(leader.submit("!") for _ in range(400)))
