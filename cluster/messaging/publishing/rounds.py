@@ -41,6 +41,15 @@ class PublishNotConfirmedError(OttlaError):
     retriable = True
 
 
+class PublishingStoppedError(PublishNotConfirmedError):
+    """This node sends no records, because it is stopping or has not started yet."""
+
+    code = ErrorCode.BROKER_NOT_AVAILABLE
+
+    def __init__(self) -> None:
+        super().__init__("this node is not running; the records may or may not be stored: send them to another node")
+
+
 class CommittedBatches(msgspec.Struct, frozen=True, array_like=True):
     """The offsets of the first batches, and the refusal of the next one, or None if all were committed."""
 
@@ -171,7 +180,10 @@ class PublishRounds:
                 await asyncio.get_running_loop().create_future()
             finally:
                 self._tasks = None
-                self._expire(math.inf)
+                self._set_timer(math.inf)
+                for queue in self._queues.values():
+                    for pending in chain(queue.sending, queue.waiting):
+                        pending.fail(PublishingStoppedError())
 
     def submit(
         self, destination: Destination, batch: object, size: int, max_wait_s: float, order: PublishOrder | None = None
@@ -180,7 +192,7 @@ class PublishRounds:
         loop = asyncio.get_running_loop()
         pending = _PendingBatch(batch, size, max_wait_s, loop.time() + max_wait_s, order, loop.create_future())
         if self._tasks is None:
-            pending.fail(PublishNotConfirmedError("this node is starting or stopping: send the records to another"))
+            pending.fail(PublishingStoppedError())
             return pending.outcome
         queue = self._queues.get(destination)
         if queue is None:

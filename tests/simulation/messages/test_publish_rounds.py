@@ -31,7 +31,8 @@ def test_an_invalid_a_forbidden_a_cancelled_and_a_repeated_request_leave_the_oth
         await first.acls.create_acls(THIS_BROKER, [allow(Operation.WRITE, ResourceKind.TOPIC, TOPIC, "User:anna")], 5.0)
         leader_id = first.image.topics_by_name[TOPIC].partitions[0].leader
         leader, broker, _ = sorted(cluster.brokers(), key=lambda broker: broker.node_id != leader_id)
-        await broker.admin.catch_up()
+        assert await broker.admin.catch_up()
+        assert await leader.admin.catch_up()
         listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
 
         async def publish(name: str, user: str = "anna") -> int | ErrorCode:
