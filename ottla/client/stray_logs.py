@@ -21,6 +21,7 @@ from ottla.v1 import admin_pb2 as pb
 
 log = logging.getLogger("ottla")
 
+TIMESTAMP_HEADER = "ottla-original-timestamp"
 DELIVERY_MS = 10_000
 """How much older a record may be when the leader checks its timestamp."""
 
@@ -96,9 +97,9 @@ async def restore_stray_logs(bootstrap: str, copies: Sequence[StrayLogCopy], tar
                             key=each.key,
                             partition=number,
                             headers=each.headers,
-                            timestamp_ms=_restored_timestamp(each, *limits_ms),
+                            timestamp_ms=each.timestamp_ms,
                         )
-                        for each in records
+                        for each in (_acceptable(record, *limits_ms) for record in records)
                     ]
                     await asyncio.gather(*deliveries)
                     count += len(records)
@@ -116,12 +117,15 @@ async def _timestamp_limits(admin: Admin, topic: str) -> tuple[int, int]:
     return int(settings["message.timestamp.before.max.ms"]), int(settings["message.timestamp.after.max.ms"])
 
 
-def _restored_timestamp(record: Record, before_ms: int, after_ms: int) -> int:
-    """Return a record's timestamp, or none if the topic would refuse it, which would end the restore."""
+def _acceptable(record: Record, before_ms: int, after_ms: int) -> Record:
+    """Return a record that the topic accepts. A timestamp that would end the restore moves to a header."""
     if record.timestamp_ms == NO_TIMESTAMP or DELIVERY_MS - before_ms <= record.timestamp_ms - wall_ms() <= after_ms:
-        return record.timestamp_ms
-    log.warning("the record from offset %d loses its timestamp %d: the topic refuses it", *record[:2])
-    return NO_TIMESTAMP
+        return record
+    log.warning(
+        "the topic refuses the timestamp of offset %d, so the header %s has it", record.offset, TIMESTAMP_HEADER
+    )
+    header = TIMESTAMP_HEADER, b"%d" % record.timestamp_ms
+    return record._replace(timestamp_ms=NO_TIMESTAMP, headers=(*record.headers, header))
 
 
 async def prepare_target(admin: Admin, target: str, partitions: int, *, append: bool) -> None:

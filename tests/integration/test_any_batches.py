@@ -355,7 +355,7 @@ def show_retries(node: Node, topic: Topic, group: str) -> None:
 
 
 def check_stray_log_restore(node: Node, topic: Topic) -> None:
-    """The records are produced again, so those timestamps are lost that the node refuses."""
+    """The records are produced again, so a timestamp that the node refuses moves to a header."""
     data, target = node.fetch(topic.name), f"{topic.name}-restored"
 
     async def read_stray_log(_admin: object, _node_id: int, _folder: str, offset: int) -> bytes:
@@ -373,6 +373,12 @@ def check_stray_log_restore(node: Node, topic: Topic) -> None:
     restored = [record[1:4] for record in decode_batches(node.fetch(target))]
     assert len(restored) == len(expected) + len(topic.undecodable)
     assert [record for record in restored if record[2] not in topic.undecodable.values()] == expected
+    timestamps = [
+        int(dict(record.headers).get("ottla-original-timestamp") or record.timestamp_ms)
+        for record in decode_batches(node.fetch(target))
+        if record.value not in topic.undecodable.values()
+    ]
+    assert timestamps == [record[1] for record in topic.records]
 
 
 def check_all_readers(node: Node, batches: Sequence[RawBatch]) -> None:
