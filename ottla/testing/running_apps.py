@@ -161,19 +161,15 @@ class RunningApps:
             workers = [each for runner in self._runners.values() for each in runner.workers]
             busy = any(each.partitions.busy for each in workers)
             sending = self._are_sending(real_time.monotonic() - sending_since_s)
-            if not sending or self._activity != moves:
+            activity = self._activity
+            if not sending or activity != moves:
                 sending_since_s = real_time.monotonic()
-            if (
-                busy
-                or sending
-                or self._activity != moves
-                or not all(each.partitions.ready.is_set() for each in workers)
-            ):
+            if busy or sending or activity != moves or not all(each.partitions.ready.is_set() for each in workers):
                 if waited_s > HANDLER_S and busy:
                     raise TimedOutError(f"a handler has not finished within {HANDLER_S:g} s of real time")
-                if self._activity != moves:
+                if activity != moves:
                     since_s = real_time.monotonic()
-                moves, still = self._activity, 0
+                moves, still = activity, 0
                 if busy or sending:
                     await asyncio.sleep(0.0005)
                 continue

@@ -27,7 +27,7 @@ class BatchUnpacker:
         self._offset = offset
         self._where = where
         self._records: Iterator[Record] = iter(())
-        self._open_batch: tuple[BatchHeader, memoryview]
+        self._open_batch: tuple[BatchHeader, memoryview] | None = None
 
     async def next(self) -> list[Record]:
         """Return the next records, from as many batches as needed, or none at the end.
@@ -46,7 +46,7 @@ class BatchUnpacker:
             following = next(self._headers, None)
             if following is None:
                 # No budget counts the batches, and the reader may now pause for long.
-                self._batches = memoryview(b"")
+                self._batches, self._open_batch = memoryview(b""), None
                 break
             await self._open(*following)
             opened += 1
@@ -59,6 +59,7 @@ class BatchUnpacker:
             for each in islice(self._records, most):
                 taken.append(each)  # noqa: PERF402 - records before an unreadable one are kept
         except UNREADABLE as error:
+            assert self._open_batch is not None, "records come from an open batch"
             taken.append(placeholder(self._where, *self._open_batch, error))
             self._records = iter(())
         return taken
