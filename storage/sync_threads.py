@@ -38,8 +38,8 @@ class SyncThreads:
             raise
         finally:
             self._pending -= len(jobs)
-        if batch.error is not None:
-            raise batch.error
+        if batch.errors:
+            raise batch.errors[0]
 
     def stop_threads(self) -> None:
         """Wait for all jobs and end the threads."""
@@ -58,28 +58,29 @@ class _JobBatch:
     """A batch of jobs in threads, and a waiter for all of them."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, jobs: int) -> None:
-        self.error: Exception | None = None
+        self.errors: list[Exception] = []
         self._loop = loop
-        self._left = jobs
+        self._unfinished = list(range(jobs))
+        """Each job pops a number when it ends. `pop` is atomic, so exactly one job gets 0, and it is the last."""
+        self._is_over = not jobs
         self._waiter: asyncio.Future[None] | None = None
 
     def work(self, job: Callable[[], None]) -> None:
-        """Run one job in a thread."""
-        error: Exception | None = None
+        """Run one job in a thread. Only the last one wakes the event loop."""
         try:
             job()
-        except Exception as caught:  # noqa: BLE001 - it is raised where the batch is waited for
-            error = caught
-        self._loop.call_soon_threadsafe(self._one_done, error)
+        except Exception as error:  # noqa: BLE001 - it is raised where the batch is waited for
+            self.errors.append(error)
+        if self._unfinished.pop() == 0:
+            self._loop.call_soon_threadsafe(self._end)
 
     async def over(self) -> None:
         """Wait until all jobs are done."""
-        if self._left:
+        if not self._is_over:
             self._waiter = self._loop.create_future()
             await self._waiter
 
-    def _one_done(self, error: Exception | None) -> None:
-        self._left -= 1
-        self.error = self.error or error
-        if not self._left and self._waiter is not None and not self._waiter.done():
+    def _end(self) -> None:
+        self._is_over = True
+        if self._waiter is not None and not self._waiter.done():
             self._waiter.set_result(None)

@@ -47,7 +47,8 @@ from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.delay_service import DelayService
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService
-from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
+from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
+from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
 from ottla.cluster.object_storage.dependencies import StorageDependencies

@@ -124,7 +124,7 @@ class LeaderSession:
         """The subscriptions that wait for the disk. The first one stays here until its records are sent."""
         self._not_cached_changed = asyncio.Event()
         self._appended: dict[int, LogRead] = {}
-        """By subscription: an append that is all it lacks, and need not be read back. There is at most one."""
+        """By subscription: an append that is all it lacks, and need not be read back. Several only while small."""
         self._unreadable: dict[TopicIdPartition, str] = {}
 
     async def serve_follower(self) -> None:
@@ -381,11 +381,12 @@ class LeaderSession:
     def _note_append(self, number: int) -> None:
         subscription = self._subscriptions[number]
         append = subscription.partition.current_append
-        self._appended.clear()
+        self._appended.pop(number, None)
         self._new_bytes += 0 if append is None else len(append.batches)
         if self._new_bytes >= SMALL_FRAME_BYTES:
+            self._appended.clear()
             self._next_frame_due.set()
-        if append is not None and append.base_offset == subscription.next_offset:
+        if append is not None and append.base_offset == subscription.next_offset and not subscription.waits_for_room:
             self._appended[number] = LogRead(memoryview(append.batches), append.end_offset)
         self._mark_ready(number)
 

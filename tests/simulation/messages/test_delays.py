@@ -10,7 +10,8 @@ import pytest
 from ottla.cluster.messaging.delays import delay_leader
 from ottla.cluster.messaging.delays.delay_leader import DelayLeader
 from ottla.cluster.messaging.delays.partition_delivery import PartitionDelivery
-from ottla.cluster.messaging.publishing.publish_service import PublishLeader, PublishService
+from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
+from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import CreatePartitions, DeleteTopics
 from ottla.lab.loop import simulate

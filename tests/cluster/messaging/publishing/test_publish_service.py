@@ -8,7 +8,8 @@ import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.failover.log_settings import TopicSettings
-from ottla.cluster.messaging.publishing.publish_service import PublishBatches, PublishLeader, PublishService
+from ottla.cluster.messaging.publishing.publish_leader import PublishBatches, PublishLeader
+from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.replication.partition import Partition
