@@ -1,9 +1,10 @@
-"""Runs Apache Kafka and Ottla in the same way: each node is a child process, with free ports on loopback.
+"""Runs Ottla and the systems that it is compared with: each node is a child process, with free ports on loopback.
 
 In a secure cluster, clients use TLS and SCRAM-SHA-512, nodes use mutual TLS, and an authorizer checks the requests of a
 user who is not a super user.
 """
 
+import json
 import random
 import shutil
 import subprocess
@@ -62,6 +63,11 @@ class ProcessCluster:
     def pids(self) -> list[int]:
         """The ids of the nodes' processes."""
         return [process.pid for process in self._processes.values()]
+
+    @property
+    def addresses(self) -> str:
+        """The addresses for clients, separated by commas."""
+        return str(self.client_settings["bootstrap.servers"])
 
     def start(self) -> None:
         """Start all nodes, and wait until they serve clients. Raises RuntimeError with the end of the logs."""
@@ -161,6 +167,52 @@ def kafka_cluster(java: Sequence[str], folder: Path, nodes: int, *, secure: bool
         "ssl.endpoint.identification.algorithm": "none",
     }
     return ProcessCluster(folder, commands, admin, UserLogin(USER, random_password(), certificates.ca, "", bootstrap))
+
+
+def etcd_cluster(folder: Path, nodes: int) -> ProcessCluster:
+    """Prepare a new etcd cluster. Use `start_node`, because `start` waits for Kafka's protocol."""
+    folder.mkdir()
+    clients, peers = _free_addresses(nodes)
+    members = ",".join(f"node{node_id}=http://{address}" for node_id, address in peers.items())
+    commands = {
+        node_id: [
+            "etcd",
+            f"--name=node{node_id}",
+            f"--data-dir={folder / f'node{node_id}'}",
+            f"--initial-cluster={members}",
+            *(f"--{use}-client-urls=http://{clients[node_id]}" for use in ("listen", "advertise")),
+            *(f"--{use}-peer-urls=http://{peers[node_id]}" for use in ("listen", "initial-advertise")),
+        ]
+        for node_id in clients
+    }
+    return ProcessCluster(folder, commands, {"bootstrap.servers": ",".join(clients.values())}, None)
+
+
+def nats_cluster(folder: Path, nodes: int) -> ProcessCluster:
+    """Prepare a new NATS cluster whose JetStream fsyncs every write. Use `start_node`, as for etcd."""
+    folder.mkdir()
+    clients, peers = _free_addresses(nodes)
+    routes, commands = [f"nats://{address}" for address in peers.values()], {}
+    for node_id, address in clients.items():
+        settings = {
+            "server_name": f"node{node_id}",
+            "listen": address,
+            "jetstream": {"store_dir": str(folder / f"node{node_id}"), "sync_interval": "always"},
+            "cluster": {"name": "bench", "listen": peers[node_id], "routes": routes},
+        }
+        file = folder / f"node{node_id}.conf"
+        file.write_text(json.dumps(settings, indent=1), encoding="utf-8")
+        commands[node_id] = ["nats-server", "--config", str(file)]
+    return ProcessCluster(folder, commands, {"bootstrap.servers": ",".join(clients.values())}, None)
+
+
+def _free_addresses(nodes: int) -> list[dict[int, str]]:
+    """Return the nodes' addresses for clients, and those for each other."""
+    base_port = free_base_port(nodes, random.Random())
+    return [
+        {node_id: f"{HOST}:{base_port + offset + node_id}" for node_id in range(1, nodes + 1)}
+        for offset in (0, PEER_OFFSET)
+    ]
 
 
 def _kafka_settings(folder: Path, base_port: int, node_id: int, nodes: int) -> dict[str, object]:

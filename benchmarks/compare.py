@@ -83,7 +83,7 @@ def markdown(results: Results) -> str:
         ratios = [ours / theirs for theirs, ours in zip(kafka, ottla, strict=True) if theirs]
         lines.append(f"| {name} | {summary(kafka)} | {summary(ottla)} | {summary(ratios)} |")
     if results.kafka_warm_up:
-        series = ", ".join(_rounded(figures[WARM_UP_FIGURE]) for figures in results.kafka_warm_up)
+        series = ", ".join(rounded(figures[WARM_UP_FIGURE]) for figures in results.kafka_warm_up)
         lines += ["", f"In its warm-up rounds, Kafka's CPU time per million records of 1 KB was {series} s."]
     return "\n".join(lines)
 
@@ -92,10 +92,10 @@ def summary(values: Sequence[float]) -> str:
     """Return the median and the range."""
     if not values:
         return ""
-    return f"{_rounded(statistics.median(values))} ({_rounded(min(values))} to {_rounded(max(values))})"
+    return f"{rounded(statistics.median(values))} ({rounded(min(values))} to {rounded(max(values))})"
 
 
-def _rounded(value: float) -> str:
+def rounded(value: float) -> str:
     """Return three significant digits, without an exponent."""
     return f"{float(f'{value:.3g}'):,.10g}"
 

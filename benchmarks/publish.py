@@ -1,118 +1,274 @@
-"""Measures publishing without the SDK: `python -m benchmarks.publish`.
+"""Measures many small requests: `python -m benchmarks.publish`. It needs Go, an idle machine and four minutes.
 
-With three local nodes, the benchmark measures single records of 1 KB, sent in turn to the partition's leader and to
-another node, one client's stream with one and with a hundred records per request, and single records from many callers.
+Each load gets new clusters of three nodes, which are measured in turn. etcd and NATS JetStream take part if `etcd` and
+`nats-server` are on the PATH. The output is the tables of benchmarks/results/grpc.md.
 """
 
 import argparse
-import asyncio
-import os
-import random
+import json
+import shutil
 import statistics
+import subprocess
+import sys
 import tempfile
-import time
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager
+from functools import cache, partial
 from pathlib import Path
-from uuid import uuid4
+from typing import NamedTuple
 
-import grpc.aio
+from confluent_kafka.admin import AdminClient
 
-from benchmarks.record_costs import RecordCosts
-from ottla import Admin
-from ottla.local.cluster import LocalCluster
-from ottla.local.ports import free_base_port
-from ottla.v1 import log_pb2
-from ottla.v1 import messaging_pb2 as pb
-from ottla.v1 import messaging_pb2_grpc as rpc
+from benchmarks.against import ROOT, Version, other_version
+from benchmarks.clusters import ProcessCluster, download_kafka, etcd_cluster, kafka_cluster, nats_cluster
+from benchmarks.compare import progress, rounded, summary
+from benchmarks.process_usage import cpu_s, peak_resident_mb
+from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
 
-VALUE = os.urandom(1000)
-WARM = 100
-CALLERS = 64
-ONE, MANY = "one", "many"
+OTTLA, KAFKA = "Ottla", "Apache Kafka"
+PEERS = {"etcd": ("etcd", "etcd", etcd_cluster), "NATS JetStream": ("nats-server", "nats", nats_cluster)}
+"""The program, the API in benchmarks/callers, and the cluster of each system that is compared with gRPC."""
+OVERLOAD_RATE = 6000
 
 
-def request(topic: str, first: int, count: int) -> pb.PublishRequest:
-    """Return a request with `count` records, whose keys are numbers from `first` on."""
-    records = [log_pb2.Record(key=b"%d" % (first + each), value=VALUE) for each in range(count)]
-    return pb.PublishRequest(topic=topic, records=records, request_id=str(uuid4()))
+class Load(NamedTuple):
+    """A row of the table. The fields from `api` to `rate` are options of benchmarks/callers/main.go."""
+
+    title: str
+    api: str
+    callers: int
+    connections: int = 3
+    records: int = 1
+    rate: int = 0
+    partitions: int = PARTITIONS
+    peers: Sequence[str] = ()
 
 
-async def hop(cluster: LocalCluster, leader: int, calls: int) -> None:
-    """Print the latency of requests to the leader and to another node."""
-    other = next(each.node_id for each in cluster.nodes if each.node_id != leader)
-    took_ms: dict[int, list[float]] = {leader: [], other: []}
-    channels = {each: grpc.aio.insecure_channel(cluster.node(each).grpc) for each in took_ms}
-    for number in range(calls + WARM):
-        for each, channel in channels.items():
-            sent = request(ONE, number, 1)
-            began_s = time.perf_counter()
-            await rpc.MessagingServiceStub(channel).Publish(sent)
-            if number >= WARM:
-                took_ms[each].append((time.perf_counter() - began_s) * 1000)
-    for each, channel in channels.items():
-        found = statistics.quantiles(took_ms[each], n=100)
-        what = "the leader" if each == leader else "another node"
-        print(f"{what}: p50 {found[49]:.2f} ms, p99 {found[98]:.2f} ms")
-        await channel.close()
+LOADS = {
+    "publish-1": Load("`Publish`, 1 caller", "publish", 1, peers=[*PEERS]),
+    "publish-64": Load("`Publish`, 64 callers", "publish", 64, peers=[*PEERS]),
+    "publish-512": Load("`Publish`, 512 callers", "publish", 512, peers=[*PEERS]),
+    "streams-64": Load("`StreamPublish`, 64 streams", "streams", 64),
+    "streams-512": Load("`StreamPublish`, 512 streams", "streams", 512),
+    "pipeline": Load("one stream, 512 requests in flight", "pipeline", 512, connections=1),
+    "bulk": Load("one stream, 16 requests of 100 records in flight", "pipeline", 16, connections=1, records=100),
+    "batching": Load("batching publisher in Go, 512 callers", "batching", 512, connections=1, peers=[*PEERS]),
+    "overload": Load(f"`Publish`, {OVERLOAD_RATE:,} calls/s offered", "publish", 30, 30, rate=OVERLOAD_RATE),
+    **{
+        f"kafka-{count}": Load(
+            f"32 Kafka producers, 512 callers, {count:,} partitions", "kafka", 512, 32, partitions=count, peers=[KAFKA]
+        )
+        for count in (6, 100, 1000)
+    },
+}
 
 
-async def stream(cluster: LocalCluster, seconds: float, count: int) -> None:
-    """Print the records per second of one client's stream. count: records per request."""
-    ends_s = time.perf_counter() + seconds
+class Target(NamedTuple):
+    """A running cluster, and the load that it gets."""
 
-    def requests() -> Iterator[pb.StreamPublishRequest]:
-        sent = 0
-        while time.perf_counter() < ends_s:
-            yield pb.StreamPublishRequest(publish=request(MANY, sent, count))
-            sent += count
-
-    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
-        call = rpc.MessagingServiceStub(channel).StreamPublish(requests())
-        costs, taken = RecordCosts(cluster), 0
-        async for answer in call:
-            taken += len(answer.published.records)
-        print(f"one stream, {count} records a request: {costs.summary(taken)}")
+    load: Load
+    addresses: str
+    topic: str
+    pids: Sequence[int]
 
 
-async def many_callers(cluster: LocalCluster, seconds: float) -> None:
-    """Print the records per second of callers that each publish one record at a time."""
-    ends_s, sent = time.perf_counter() + seconds, 0
-    async with grpc.aio.insecure_channel(cluster.nodes[0].grpc) as channel:
-        stub, costs = rpc.MessagingServiceStub(channel), RecordCosts(cluster)
+class Measurement(NamedTuple):
+    """One run of a load. Only accepted calls count, except in `statuses`. peak_mb: of the largest node."""
 
-        async def caller() -> None:
-            nonlocal sent
-            while time.perf_counter() < ends_s:
-                sent += 1
-                await stub.Publish(request(MANY, sent, 1))
-
-        async with asyncio.TaskGroup() as tasks:
-            for _ in range(CALLERS):
-                tasks.create_task(caller())
-        print(f"{CALLERS} callers, one record a call: {costs.summary(sent)}")
+    records_per_s: float
+    p50_ms: float
+    p99_ms: float
+    cpu_us: float
+    peak_mb: float
+    statuses: dict[str, int]
 
 
-async def main(calls: int, seconds: float) -> None:
-    """Measure all."""
-    with tempfile.TemporaryDirectory() as folder:
-        made = LocalCluster.init(Path(folder) / "c", base_port=free_base_port(3, random.Random()))
-        try:
-            await made.up()
-            async with Admin(made.bootstrap) as admin:
-                await admin.create_topic(ONE, partitions=1, replication_factor=3)
-                await admin.create_topic(MANY, partitions=6, replication_factor=3)
-                [found] = await admin.topics([ONE])
-            await hop(made, found.partitions[0].leader_id, calls)
-            for count in (100, 1):
-                await stream(made, seconds, count)
-            await many_callers(made, seconds)
-        finally:
-            made.down()
+System = Callable[[Load, Path], AbstractContextManager[Target]]
+"""Provides a cluster for a load, with its files in a new folder."""
+Results = dict[str, dict[str, list[Measurement]]]
+"""By load and system. The measurements at the same position were made in turn."""
+
+
+def build_callers(folder: Path) -> Path:
+    """Build benchmarks/callers, and return its path. A copy keeps the generated stubs out of the repository."""
+    if not shutil.which("go"):
+        raise SystemExit("the load generator needs Go: put `go` on the PATH")
+    example, module = (
+        shutil.copytree(ROOT / path, folder / path) for path in ("examples/grpc/go", "benchmarks/callers")
+    )
+    subprocess.run([Path(sys.executable).with_name("buf"), "generate", ROOT / "proto"], cwd=example, check=True)
+    subprocess.run(["go", "build", "-buildvcs=false", "-o", folder / "callers", "."], cwd=module, check=True)
+    return folder / "callers"
+
+
+def run_callers(program: Path, target: Target, seconds: float) -> Measurement:
+    """Run a load once. Raises CalledProcessError."""
+    options = {name: getattr(target.load, name) for name in ("api", "callers", "connections", "records", "rate")}
+    options |= {"addresses": target.addresses, "topic": target.topic, "seconds": seconds}
+    command = [str(program), *(f"-{name}={value}" for name, value in options.items())]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        began_cpu_s = cpu_s(target.pids)
+        output = process.stdout.readline()
+        used_s = cpu_s(target.pids) - began_cpu_s
+    if process.returncode:
+        raise subprocess.CalledProcessError(process.returncode, command)
+    report = json.loads(output)
+    return Measurement(
+        records_per_s=report["records"] / report["elapsed_s"],
+        p50_ms=report["p50_ms"],
+        p99_ms=report["p99_ms"],
+        cpu_us=used_s / report["records"] * 1e6,
+        peak_mb=max(map(peak_resident_mb, target.pids)),
+        statuses=report["statuses"],
+    )
+
+
+@contextmanager
+def _ottla(version: Version, load: Load, folder: Path) -> Iterator[Target]:
+    with version.running(folder) as (nodes, _):
+        topic = create_topic(AdminClient({"bootstrap.servers": nodes[0]["kafka"]}), load.partitions)
+        addresses = ",".join(node["kafka" if load.api == "kafka" else "grpc"] for node in nodes)
+        yield Target(load, addresses, topic, [node["pid"] for node in nodes])
+
+
+@contextmanager
+def _peer(name: str, load: Load, folder: Path) -> Iterator[Target]:
+    _, api, new_cluster = PEERS[name]
+    with closing(new_cluster(folder, REPLICAS)) as cluster:
+        for node_id in range(1, REPLICAS + 1):
+            cluster.start_node(node_id)
+        yield Target(load._replace(api=api, connections=REPLICAS), cluster.addresses, "bench", cluster.pids)
+
+
+def _kafka(folder: Path, program: Path, warm_up_s: float, running: ExitStack) -> System:
+    """Return a system whose loads share one cluster, because a new one needs minutes until its JIT compiler is done."""
+    java = download_kafka(folder / "jars")
+
+    @contextmanager
+    def on_new_topic(cluster: ProcessCluster, load: Load) -> Iterator[Target]:
+        admin = AdminClient(cluster.client_settings)
+        topic = create_topic(admin, load.partitions)
+        yield Target(load, cluster.addresses, topic, cluster.pids)
+        admin.delete_topics([topic])[topic].result()
+
+    @cache
+    def warmed_up() -> ProcessCluster:
+        cluster = running.enter_context(closing(kafka_cluster(java, folder / "kafka", REPLICAS)))
+        cluster.start()
+        with on_new_topic(cluster, LOADS["kafka-100"]) as target:
+            for _ in range(6):
+                progress(f"Kafka's warm-up: {run_callers(program, target, warm_up_s / 6).records_per_s:,.0f} records/s")
+        return cluster
+
+    return lambda load, _: on_new_topic(warmed_up(), load)
+
+
+def measure(
+    program: Path, systems: Mapping[str, System], load: Load, runs: int, seconds: float
+) -> dict[str, list[Measurement]]:
+    """Measure the systems in turn. The order alternates, so that no system always follows the same one."""
+    with tempfile.TemporaryDirectory(prefix="ottla-publish-") as folder, ExitStack() as running:
+        targets = {
+            name: running.enter_context(system(load, Path(folder) / str(number)))
+            for number, (name, system) in enumerate(systems.items())
+        }
+        if load.partitions > PARTITIONS:
+            # The first write to a partition costs more, and the program's own warm-up reaches only some of them.
+            for target in targets.values():
+                run_callers(program, target, seconds)
+        measurements: dict[str, list[Measurement]] = {name: [] for name in targets}
+        for run in range(runs):
+            for name in reversed(targets) if run % 2 else targets:
+                measurements[name].append(run_callers(program, targets[name], seconds))
+        return measurements
+
+
+def markdown(results: Results) -> str:
+    """Return a table of medians, with ranges for the rates and their ratios, and a table of the overload's statuses."""
+    lines = [
+        "| load | system | records/s | Ottla's rate / this | p50 ms | p99 ms | CPU µs per record | peak MB of a node |",
+        "| --- " * 8 + "|",
+    ]
+    statuses = []
+    for name, systems in results.items():
+        for system, runs in systems.items():
+            pairs = () if system == OTTLA else zip(systems[OTTLA], runs, strict=True)
+            cells = [
+                LOADS[name].title if system == OTTLA else "",
+                system,
+                summary([run.records_per_s for run in runs]),
+                summary([ours.records_per_s / theirs.records_per_s for ours, theirs in pairs]),
+                rounded(statistics.median(run.p50_ms for run in runs)),
+                rounded(statistics.median(run.p99_ms for run in runs)),
+                rounded(statistics.median(run.cpu_us for run in runs)),
+                rounded(max(run.peak_mb for run in runs)),
+            ]
+            lines.append(f"| {' | '.join(cells)} |")
+            if LOADS[name].rate:
+                calls = sum((Counter(run.statuses) for run in runs), Counter[str]())
+                statuses += [f"| {system} | {status} | {count:,} |" for status, count in calls.most_common()]
+    if statuses:
+        lines += ["", "| overload of | status | calls |", "| --- " * 3 + "|", *statuses]
+    return "\n".join(lines)
+
+
+def _parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("loads", nargs="*", metavar="LOAD", help=f"any of {', '.join(LOADS)}; default: all")
+    parser.add_argument("--runs", type=int, default=3, help="measurements of each load and system")
+    parser.add_argument("--seconds", type=float, default=2, help="the duration of each measurement")
+    parser.add_argument("--against", metavar="COMMIT", help="also measure this commit, or the checkout in this folder")
+    parser.add_argument("--kafka", action="store_true", help="also measure Apache Kafka; needs Java 17 and Maven")
+    parser.add_argument("--warm-up", type=float, default=210, metavar="SECONDS", help="Kafka's discarded load")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="also write all measurements to this file")
+    options = parser.parse_args()
+    if unknown := set(options.loads) - set(LOADS):
+        parser.error(f"there is no load {', '.join(sorted(unknown))}: use {', '.join(LOADS)}")
+    if options.runs < 1 or options.seconds < 0.1 or options.warm_up < 1:
+        parser.error("--runs and --warm-up must be at least 1, and --seconds at least 0.1")
+    return options
+
+
+def main() -> None:
+    """Measure the loads, and print the tables."""
+    options, results = _parse_options(), Results()
+    with tempfile.TemporaryDirectory(prefix="ottla-publish-") as folder, ExitStack() as running:
+        program = build_callers(Path(folder))
+        versions: dict[str, System] = {OTTLA: partial(_ottla, Version(ROOT))}
+        if options.against:
+            tree = Path(options.against).resolve()
+            is_checkout = (tree / "ottla/__main__.py").exists()
+            other = Version(tree) if is_checkout else running.enter_context(other_version(options.against))
+            versions[f"{OTTLA} at {options.against}"] = partial(_ottla, other)
+        peers: dict[str, System] = {}
+        for name, (command, _, _) in PEERS.items():
+            if shutil.which(command):
+                peers[name] = partial(_peer, name)
+                progress(subprocess.check_output([command, "--version"], encoding="utf-8").splitlines()[0])
+            else:
+                progress(f"{name} is left out: `{command}` is not on the PATH")
+        if options.kafka:
+            peers[KAFKA] = _kafka(Path(folder), program, options.warm_up, running)
+        else:
+            progress(f"{KAFKA} is left out: --kafka adds it")
+        for name, load in LOADS.items():
+            if name in (options.loads or LOADS):
+                progress(name)
+                systems = versions | {peer: peers[peer] for peer in load.peers if peer in peers}
+                results[name] = measure(program, systems, load, options.runs, options.seconds)
+    print(markdown(results))
+    if options.json:
+        rows = [
+            {"load": name, "system": system, **run._asdict()}
+            for name, measurements in results.items()
+            for system, runs in measurements.items()
+            for run in runs
+        ]
+        options.json.write_text(json.dumps(rows, indent=1), encoding="utf-8")
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--calls", type=int, default=1000)
-    parser.add_argument("--seconds", type=float, default=10)
-    asked = parser.parse_args()
-    asyncio.run(main(asked.calls, asked.seconds))
+    main()

@@ -104,7 +104,7 @@ def build_load_generator(folder: Path) -> Path:
 
 def run_load_generator(generator: Path, cluster: ProcessCluster, topic: str, *arguments: object) -> Transfer:
     """Run a command of benchmarks/load/main.go."""
-    command = [generator, cluster.client_settings["bootstrap.servers"], topic, *map(str, arguments)]
+    command = [str(generator), cluster.addresses, topic, *map(str, arguments)]
     began_s, began_cpu_s = time.perf_counter(), cpu_s(cluster.pids)
     records = int(subprocess.check_output(command, timeout=TIMEOUT_S))
     return Transfer(records, time.perf_counter() - began_s, cpu_s(cluster.pids) - began_cpu_s)

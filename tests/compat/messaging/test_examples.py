@@ -17,7 +17,6 @@ import pytest
 from ottla import Embedded
 from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin
-from tests.compat.clients.programs import BUILD_S
 from tests.compat.messaging.programs import (
     GROUP,
     Programs,
@@ -31,7 +30,6 @@ from tests.compat.messaging.programs import (
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -217,14 +215,6 @@ def test_records_share_requests_and_an_invalid_one_fails_alone(programs: Program
     # A node gives one timestamp to all records of a request.
     timestamps = ottla(cluster, "consume", TOPIC, "--from-beginning", "-e", "-f", "%T\n").split()
     assert len(set(timestamps)) < len(records) / 10
-
-
-@pytest.mark.parametrize("programs", [LANGUAGES["go"]], indirect=True)
-def test_the_benchmark_of_concurrent_callers_runs(programs: Programs, cluster: LocalCluster) -> None:
-    ottla(cluster, "topics", "create", TOPIC)
-    command = ["go", "run", str(ROOT / "benchmarks/batching.go"), addresses(programs, cluster), TOPIC, "200ms"]
-    output = subprocess.check_output(command, cwd=programs.folder, text=True, timeout=BUILD_S)
-    assert re.fullmatch(r"[1-9]\d* records/s\n", output)
 
 
 def test_a_missing_topic_is_explained_and_a_shutdown_is_survived(programs: Programs, cluster: LocalCluster) -> None:

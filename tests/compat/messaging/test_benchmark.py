@@ -1,0 +1,22 @@
+"""Runs benchmarks/publish.py, whose load generator is built on the Go example."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.compat.clients.programs import BUILD_S
+from tests.tracked import ROOT
+
+pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go", "linux")]
+
+
+def test_each_api_of_the_benchmark_runs(tmp_path: Path) -> None:
+    loads, file = {"publish-1", "streams-64", "pipeline", "batching", "kafka-6"}, tmp_path / "measurements.json"
+    command = [sys.executable, "-m", "benchmarks.publish", *loads, "--runs=1", "--seconds=0.5", f"--json={file}"]
+    table = subprocess.check_output(command, cwd=ROOT, encoding="utf-8", timeout=BUILD_S)
+    rows = [row for row in json.loads(file.read_text("utf-8")) if row["system"] == "Ottla"]
+    assert {row["load"]: [*row["statuses"]] for row in rows} == {load: ["OK"] for load in loads}
+    assert table.count("| Ottla |") == len(loads)
