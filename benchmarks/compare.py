@@ -89,9 +89,9 @@ def markdown(results: Results) -> str:
 
 
 def summary(values: Sequence[float]) -> str:
-    """Return the median and the range."""
-    if not values:
-        return ""
+    """Return the median, and the range if there are several values."""
+    if len(values) < 2:
+        return "".join(map(rounded, values))
     return f"{rounded(statistics.median(values))} ({rounded(min(values))} to {rounded(max(values))})"
 
 
