@@ -154,7 +154,10 @@ class Node:
         found, memory = NodeListeners([], [], watch.listeners), memory_share(self._config)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
-                found.grpc.append(GrpcListener(endpoint, self.security.listeners[name], self._request_memory))
+                max_calls = self._config.queued_max_grpc_calls
+                found.grpc.append(
+                    GrpcListener(endpoint, max_calls, self.security.listeners[name], self._request_memory)
+                )
             elif endpoint.is_kafka:
                 limits = KafkaLimits.of(self._config.for_listener(name), memory)
                 found.kafka.append(

@@ -12,7 +12,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 import msgspec
 from msgspec import Meta
 
-from ottla.cluster.errors import ConfigurationError
+from ottla.cluster.errors import ConfigurationError, SettingsNotAcceptedError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
 from ottla.cluster.settings.data_directory import is_translated, refuse_kafka_data
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
@@ -40,14 +40,6 @@ from ottla.setting_names import intended_key
 Port = Annotated[int, Meta(ge=0, le=65535)]
 NODES_FOLDER = "nodes"
 """The folder in `log.dir` with the data directories of the host's additional nodes."""
-
-
-class SettingsNotAcceptedError(ConfigurationError):
-    """Lists the problems of several settings. It reaches only the operator, so no problem is left out."""
-
-    def __str__(self) -> str:
-        """Return one line for each argument."""
-        return "\n  ".join([f"{len(self.args)} settings are not accepted:", *self.args])
 
 
 class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):
@@ -225,6 +217,14 @@ class NodeConfig(LoginSettings, frozen=True, kw_only=True, rename=lambda name: n
             "container's memory limit.",
         ),
     ] = 256 << 20
+    queued_max_grpc_calls: Annotated[
+        int,
+        Meta(
+            ge=10,
+            le=1_000_000,
+            description="How many calls may wait for a busy node, on each gRPC listener. Further ones get CANCELLED.",
+        ),
+    ] = 40_000
     max_connections: Annotated[
         int, Meta(ge=1, description="How many connections of Kafka clients one listener accepts.")
     ] = 2**31 - 1

@@ -68,26 +68,26 @@ class StreamMemory:
         """most_requests: maximum number of running requests."""
         self._memory = memory
         self._most_requests = most_requests
-        self._requests = 0
+        self.requests = 0
         self._bytes = 0
         self._released = asyncio.Event()
 
     async def room(self) -> None:
         """Wait until the next request may be read."""
-        while self._requests >= self._most_requests or self._bytes >= STREAM_BYTES:
+        while self.requests >= self._most_requests or self._bytes >= STREAM_BYTES:
             self._released.clear()
             await self._released.wait()
         await self._memory.room()
 
     def count_request(self, size: int) -> None:
         """Count a request."""
-        self._requests += 1
+        self.requests += 1
         self._bytes += size
         self._memory.count_request(size)
 
     def release(self, size: int) -> None:
         """Stop counting an answered request."""
-        self._requests -= 1
+        self.requests -= 1
         self._bytes -= size
         self._memory.release(size)
         self._released.set()
@@ -95,9 +95,9 @@ class StreamMemory:
     @property
     def is_empty(self) -> bool:
         """Whether all requests are answered."""
-        return not self._requests
+        return not self.requests
 
     def release_stream_memory(self) -> None:
         """Stop counting the requests of an ended stream: they will not be answered."""
         self._memory.release(self._bytes)
-        self._requests = self._bytes = 0
+        self.requests = self._bytes = 0

@@ -38,9 +38,6 @@ OPTIONS = [
     # it.
     ("grpc.max_send_message_length", -1),
     ("grpc.so_reuseport", 0),
-    # Calls that wait to be accepted. Above the first number gRPC refuses some at random, above the second all.
-    ("grpc.server.max_pending_requests", 40_000),
-    ("grpc.server.max_pending_requests_hard_limit", 80_000),
     # With the default, a call that has waited for half a minute gets CANCELLED, which no client retries.
     ("grpc.server_max_unrequested_time_in_server", 300),
     # Without it at most 64 KiB of a stream are in flight, and a batch takes several round trips.
@@ -77,11 +74,21 @@ class GrpcListener:
     """One gRPC listener. `serving` and `stopping` set its health status."""
 
     def __init__(
-        self, endpoint: Endpoint, security: ListenerSecurity | None = None, memory: RequestMemory | None = None
+        self,
+        endpoint: Endpoint,
+        queued_max_calls: int,
+        security: ListenerSecurity | None = None,
+        memory: RequestMemory | None = None,
     ) -> None:
         """Bind the port; calls are served after `start`. memory: limits the requests of all listeners. Raises
         ListenerError.
         """
+        options = [
+            *OPTIONS,
+            # Calls that wait to be accepted. Above the first number gRPC cancels some at random, above the second all.
+            ("grpc.server.max_pending_requests", queued_max_calls),
+            ("grpc.server.max_pending_requests_hard_limit", 2 * queued_max_calls),
+        ]
         self._memory = memory or RequestMemory()
         self.endpoint = endpoint
         self.security = security or ListenerSecurity()
@@ -89,10 +96,10 @@ class GrpcListener:
         if self.security.requires_login or self.security.tls is not None:
             timeout_s = self.security.sasl.login_timeout_ms / 1000 if self.security.protocol.uses_sasl else None
             self._relay = GrpcRelay(endpoint, self.security, timeout_s)
-            self._server = self._relay.create_grpc_server(OPTIONS)
+            self._server = self._relay.create_grpc_server(options)
             self.port = self._relay.listening.number
         else:
-            self._server = grpc.aio.server(options=OPTIONS)
+            self._server = grpc.aio.server(options=options)
             self.port = bind_grpc(self._server, endpoint.address, f"the listener {endpoint.name}")
         self._health = health.aio.HealthServicer()
         self._messaging: GrpcMessaging | None = None

@@ -17,6 +17,15 @@ from ottla.v1 import messaging_pb2 as pb
 
 MAX_IN_FLIGHT = 1000
 """Number of unanswered requests of one stream above which the stream is not read."""
+PIPELINING_REQUESTS, LINGER_S, MAX_LINGERS = 8, 0.002, 15
+"""While a stream has this many unanswered requests, new ones wait until none has arrived for `LINGER_S`, but at most
+`MAX_LINGERS` times as long.
+
+gRPC delivers one message of a stream per iteration of the event loop. If each began a round, the rounds would keep the
+loop too busy to read the next ones, and so they would stay small.
+"""
+LINGER_BYTES = 256 << 10
+"""Requests of this total size are enough for a round."""
 
 Context = grpc.aio.ServicerContext[pb.StreamPublishRequest, pb.StreamPublishResponse]
 
@@ -57,9 +66,11 @@ class _PublishStream:
         self._caller = caller
         self._context = context
         self._orders = defaultdict[tuple[str, int, bool], PublishOrder](PublishOrder)
-        # None marks the end of the stream.
-        self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue(MAX_IN_FLIGHT)
+        # None marks the end of the stream. `memory` limits the length.
+        self._waiting: asyncio.Queue[_PendingPublish | None] = asyncio.Queue()
         self._in_flight = memory
+        self._lingering: list[_PendingPublish] = []
+        self._linger_timer: asyncio.TimerHandle | None = None
 
     async def read_publications(self) -> None:
         """Read requests until the client ends the stream or one is invalid."""
@@ -67,14 +78,16 @@ class _PublishStream:
             await self._in_flight.room()
             message: object = await self._context.read()
             if not isinstance(message, pb.StreamPublishRequest):
-                await self._waiting.put(None)
-                return
-            waiting = await self._start_publish(message)
-            await self._waiting.put(waiting)
-            if waiting.refusal is not None:
-                return
+                break
+            self._lingering.append(pending := await self._encode(message))
+            if pending.refusal is not None:
+                break
+            if self._linger_timer is None:
+                self._linger(0, MAX_LINGERS if self._in_flight.requests > PIPELINING_REQUESTS else 0)
+        self._submit_lingering()
+        self._waiting.put_nowait(None)
 
-    async def _start_publish(self, message: pb.StreamPublishRequest) -> _PendingPublish:
+    async def _encode(self, message: pb.StreamPublishRequest) -> _PendingPublish:
         began_ns, size = perf_counter_ns(), message.ByteSize()
         self._in_flight.count_request(size)
         if not message.HasField("publish"):
@@ -83,7 +96,26 @@ class _PublishStream:
             publishes = await self._publish.encode_batches(self._caller, message.publish)
         except OttlaError as error:
             return _PendingPublish([], [], size, began_ns, error)
-        return _PendingPublish(publishes, [self._submit(publish) for publish in publishes], size, began_ns)
+        return _PendingPublish(publishes, [], size, began_ns)
+
+    def _linger(self, previous_count: int, lingers_left: int) -> None:
+        count = len(self._lingering)
+        if lingers_left and count > previous_count and sum(pending.size for pending in self._lingering) < LINGER_BYTES:
+            self._linger_timer = asyncio.get_running_loop().call_later(LINGER_S, self._linger, count, lingers_left - 1)
+        else:
+            self._submit_lingering()
+
+    def _submit_lingering(self) -> None:
+        self._stop_lingering()
+        for pending in self._lingering:
+            pending.outcomes.extend(map(self._submit, pending.publishes))
+            self._waiting.put_nowait(pending)
+        self._lingering.clear()
+
+    def _stop_lingering(self) -> None:
+        if self._linger_timer is not None:
+            self._linger_timer.cancel()
+            self._linger_timer = None
 
     def _submit(self, publish: PartitionPublish) -> Outcome:
         # Delayed and immediate records have different destinations.
@@ -111,5 +143,6 @@ class _PublishStream:
 
     def close_publish_stream(self) -> None:
         """Stop sending. The client must retry what was not answered."""
+        self._stop_lingering()
         for order in self._orders.values():
             order.stop_sending()

@@ -1,10 +1,12 @@
 """A leader handles publish requests that any node has received."""
 
 import asyncio
+from functools import partial
 from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.failover.log_settings import TopicSettings
@@ -26,11 +28,17 @@ from tests.cluster.replication.replicas import flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import batch, values_of
 
+COMMIT_S = 0.01
+
 
 def leading() -> Partition:
     partition = replica(1)
     lead(partition, 1, isr=(1,), min_isr=1)
     return partition
+
+
+def flush_later(partition: Partition) -> None:
+    asyncio.get_running_loop().call_later(COMMIT_S, flush, partition)
 
 
 def sent(*names: str) -> PublishBatches:
@@ -153,5 +161,59 @@ def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None
         again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]])
         assert await leader.handle_rpc(again) == CommittedBatches([28, 3, 28])
         assert partition.log.log_end_offset == 36
+
+    simulate(run())
+
+
+def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the_next_write() -> None:
+    async def run() -> None:
+        loop, partition, writes = asyncio.get_running_loop(), leading(), Mock()
+        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+        partition.on_append.add(writes)
+        partition.on_append.add(partial(flush_later, partition))
+
+        async def publish(number: int) -> CommittedBatches:
+            await asyncio.sleep(number * COMMIT_S / 10)
+            request = replace(sent(f"{number}a", f"{number}b"), caller=ANYBODY._replace(host=str(number)))
+            return await leader.handle_rpc(request)
+
+        began_s = loop.time()
+        await leader.handle_rpc(sent("alone"))
+        assert loop.time() - began_s == pytest.approx(COMMIT_S)
+        replies = await asyncio.gather(*map(publish, range(10)))
+        assert [offset for reply in replies for offset in reply.offsets] == list(range(1, 21))
+        assert writes.call_count == 3
+
+    simulate(run())
+
+
+def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at_most() -> None:
+    async def run() -> None:
+        loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
+        lead(stuck, 1)
+        leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock())
+        healthy.on_append.add(partial(flush_later, healthy))
+        await leader.handle_rpc(sent("first"))
+        never = asyncio.create_task(leader.handle_rpc(replace(sent("never"), partition=1)))
+        await asyncio.sleep(COMMIT_S / 10)
+        began_s = loop.time()
+        assert await leader.handle_rpc(sent("second")) == CommittedBatches([1])
+        assert loop.time() - began_s < 3 * COMMIT_S
+        refusal = (await never).refusal
+        assert refusal is not None
+        assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
+
+    simulate(run())
+
+
+def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
+    async def run() -> None:
+        partition = leading()
+        find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
+        leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
+        partition.on_append.add(lambda: flush(partition))
+        with pytest.raises(KeyError):
+            await leader.handle_rpc(sent("one"))
+        assert await leader.handle_rpc(sent("one")) == CommittedBatches([0])
 
     simulate(run())

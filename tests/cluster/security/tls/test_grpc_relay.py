@@ -46,7 +46,7 @@ class _SaysCaller(admin_pb2_grpc.AdminServiceServicer):
 
 @asynccontextmanager
 async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
-    listener = GrpcListener(ENDPOINT, security)
+    listener = GrpcListener(ENDPOINT, 1000, security)
     kinds: Any = (log_pb2_grpc.LogServiceServicer, _SaysCaller, groups_pb2_grpc.GroupServiceServicer)
     nobody: Any = None
     log, admin, groups = [kind() for kind in kinds]

@@ -1,0 +1,75 @@
+"""The gRPC listener under many small requests: a pipelining stream, and calls that have waited too long."""
+
+import asyncio
+from typing import Any
+from unittest.mock import AsyncMock, Mock
+
+import grpc.aio
+import pytest
+
+from ottla.cluster.counters import RequestDurations
+from ottla.cluster.listeners.grpc import stream_publish
+from ottla.cluster.listeners.grpc.errors import status_of
+from ottla.cluster.listeners.grpc.load_shedding import SHEDDING_S, LoadShedding, OverloadedError
+from ottla.cluster.listeners.grpc.publish import GrpcPublish
+from ottla.cluster.messaging.publishing.rounds import Outcome
+from ottla.lab.loop import simulate
+from ottla.v1 import log_pb2
+from ottla.v1 import messaging_pb2 as pb
+from tests.callers import ANYBODY
+from tests.clocks import SetClock
+
+COMMIT_S = 0.01
+
+
+async def submit_times(requests: int, interval_s: float) -> list[float]:
+    """Send requests on one stream, check the order of the responses, and return when each request was submitted."""
+    loop, times_s, offsets = asyncio.get_running_loop(), list[float](), list[int]()
+    request = pb.StreamPublishRequest(publish=pb.PublishRequest(topic="t", records=[log_pb2.Record(value=b"v")]))
+    messages, began_s = [grpc.aio.EOF, *[request] * requests], loop.time()
+
+    async def read() -> object:
+        await asyncio.sleep(interval_s)
+        return messages.pop()
+
+    async def write(response: pb.StreamPublishResponse) -> None:
+        offsets.append(response.published.records[0].offset)
+
+    def submit(*_: object) -> Outcome:
+        outcome: Outcome = loop.create_future()
+        loop.call_later(COMMIT_S, outcome.set_result, len(times_s))
+        times_s.append(loop.time() - began_s)
+        return outcome
+
+    service: Any = Mock(partitions=AsyncMock(return_value=1), check_size=AsyncMock(), submit=submit)
+    publish = GrpcPublish(service, SetClock(), RequestDurations(), Mock(clock=SetClock()))
+    await stream_publish.serve(publish, ANYBODY, Mock(read=read, write=write))
+    assert offsets == list(range(requests))
+    assert publish.memory.held_bytes == 0
+    return times_s
+
+
+def test_a_pipelining_stream_submits_its_requests_together() -> None:
+    times_s = simulate(submit_times(1000, interval_s=0.0002))
+    assert len(set(times_s)) < 20
+    assert max(time_s - number * 0.0002 for number, time_s in enumerate(times_s, 1)) < 0.035
+
+
+def test_a_stream_with_few_unanswered_requests_never_waits() -> None:
+    assert simulate(submit_times(20, interval_s=0.0015)) == pytest.approx([0.0015 * n for n in range(1, 21)])
+
+
+def test_short_deadlines_are_refused_only_after_an_expired_call_of_the_same_principal() -> None:
+    async def run() -> None:
+        shedding = LoadShedding()
+        shedding.admit("anna", 0.01)
+        for time_left_s in (0.001, 0.2):
+            with pytest.raises(OverloadedError) as raised:
+                shedding.admit("anna", time_left_s)
+        assert status_of(raised.value).code == grpc.StatusCode.UNAVAILABLE.value[0]
+        for principal, enough_s in (("anna", 0.3), ("anna", None), ("bob", 0.01)):
+            shedding.admit(principal, enough_s)
+        await asyncio.sleep(SHEDDING_S)
+        shedding.admit("anna", 0.01)
+
+    simulate(run())
