@@ -3,7 +3,7 @@
 import asyncio
 from collections import OrderedDict
 from collections.abc import Iterable, Sequence
-from heapq import heappop, heappush
+from heapq import heapify, heappop, heappush
 
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
@@ -135,6 +135,10 @@ class PulledGroup:
         until_s = asyncio.get_running_loop().time() + for_s
         self._leased[ack_id] = until_s, for_s
         heappush(self._deadlines, (until_s, ack_id))
+        if len(self._deadlines) > 2 * len(self._leased):
+            # Most entries belong to settled or renewed leases, and their deadlines may be hours away.
+            self._deadlines = [(deadline_s, leased_id) for leased_id, (deadline_s, _) in self._leased.items()]
+            heapify(self._deadlines)
         self._consumer.changed.set()
 
     async def acknowledge(self, ack_ids: Iterable[str]) -> Sequence[str]:
@@ -150,7 +154,8 @@ class PulledGroup:
             if each not in self._asked:
                 self._asked[each] = loop.create_future()
         asked = [self._asked[each] for each in wanted]
-        kept = [await each for each in asked]
+        # A repeated call waits for the same futures, so a cancelled call must not cancel them.
+        kept = [await asyncio.shield(future) for future in asked]
         return [each for each, is_kept in zip(wanted, kept, strict=True) if not is_kept]
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
