@@ -33,11 +33,14 @@ class LeaderLiveness:
         for event in self._waiting:
             event.set()
 
-    async def settled(self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = MAX_WAIT_S) -> None:
-        """Wait up to `limit_s` while one of the `leaders` in the newest image may be dead."""
+    async def settled(
+        self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = MAX_WAIT_S, *, ping: bool = True
+    ) -> None:
+        """Wait up to `limit_s` while one of the `leaders` in the newest image may be dead. ping: test their links."""
         wanted = set(leaders(self._metadata.image))
         if self._links.broken.isdisjoint(wanted):
-            await self._links.verify(sorted(wanted))
+            if ping:
+                await self._links.verify(sorted(wanted))
             if self._all_live(leaders):
                 return
         changed = asyncio.Event()

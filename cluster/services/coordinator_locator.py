@@ -39,10 +39,10 @@ class CoordinatorTopic:
         registration = image.partition(self._topic.name, number)
         return -1 if registration is None else registration.leader
 
-    async def live_leader(self, key: str) -> int:
+    async def live_leader(self, key: str, *, ping: bool = True) -> int:
         """Return the coordinator of a key. If it may be dead, wait a moment for its successor."""
         number = await self.partition_of(key)
-        await self._leader_liveness.settled(lambda image: (self.leader(image, number),))
+        await self._leader_liveness.settled(lambda image: (self.leader(image, number),), ping=ping)
         leader = self.leader(self._metadata.image, number)
         if leader < 0:
             raise CoordinatorNotAvailableError(
@@ -76,16 +76,17 @@ class CoordinatorLocator:
 
     async def find(self, request: GroupRequest) -> int:
         """Return the id of the coordinator for a request of this node. Raises the errors of `coordinator`."""
-        return await self.coordinator(request.caller, request.group)
+        # The request itself tests the link. A ping before it would double the round trips.
+        return await self.coordinator(request.caller, request.group, ping=False)
 
     def describe(self, request: GroupRequest) -> str:
         """Name the target in a message."""
         return f"the coordinator of group {request.group}"
 
-    async def coordinator(self, caller: Caller, group_id: str) -> int:
+    async def coordinator(self, caller: Caller, group_id: str, *, ping: bool = True) -> int:
         """Return the id of the group's coordinator. Raises AuthorizationError, CoordinatorNotAvailableError."""
         self._authorizer.authorize(caller, "FindCoordinator", GROUP, group_id)
-        return await self.topic.live_leader(group_id)
+        return await self.topic.live_leader(group_id, ping=ping)
 
 
 class TransactionRequest(Protocol):

@@ -29,6 +29,7 @@ class ConsumerOptions(NamedTuple):
 
     latest: start at the end of a partition for which the group has no committed offset. by_key: deliver the next record
     of a key only after the previous one is acknowledged. max_deliveries: 0 for no limit. priorities: by topic.
+    clients_wait: each acknowledgement is a call that waits for its commit, so the pause between commits is shorter.
     """
 
     subscription: GroupSubscription
@@ -39,6 +40,7 @@ class ConsumerOptions(NamedTuple):
     max_deliveries: int
     priorities: Mapping[str, int] = MappingProxyType({})
     dead_letter_expired: bool = False
+    clients_wait: bool = False
 
     def dispatch_settings(self) -> DispatchSettings:
         """Return the settings for dispatchers.

@@ -59,7 +59,9 @@ class HostedConsumer:
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
             working = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
-            committing = tasks.create_task(self.commits.run_offset_commits(self.partitions.workers))
+            committing = tasks.create_task(
+                self.commits.run_offset_commits(self.partitions.workers, clients_wait=self._options.clients_wait)
+            )
             leaving = tasks.create_task(self._leaving.wait())
             try:
                 await asyncio.wait((working, leaving), return_when=asyncio.FIRST_COMPLETED)

@@ -101,8 +101,11 @@ class OffsetCommitter:
         if code:
             raise OffsetCommitRefusedError(f"the coordinator refused the commit: {ErrorCode(code).name}")
 
-    async def run_offset_commits(self, workers: Collection[PartitionWorker]) -> None:
-        """Commit changed positions until cancelled. workers: a view that follows the assignment."""
+    async def run_offset_commits(self, workers: Collection[PartitionWorker], *, clients_wait: bool = False) -> None:
+        """Commit changed positions until cancelled. The changes during one commit share the next one.
+
+        workers: a view that follows the assignment. clients_wait: see `ConsumerOptions`.
+        """
         loop = asyncio.get_running_loop()
         while True:
             await self._changed.wait()
@@ -115,7 +118,11 @@ class OffsetCommitter:
                 self._changed.set()
             else:
                 self._consumer_changed.set()
-            await asyncio.sleep(min(PAUSE_FACTOR * (loop.time() - began_s), PAUSE_MAX_S))
+            factor = PAUSE_FACTOR
+            if clients_wait:
+                # A client that acknowledges alone never waits. Many share a commit better after a short pause.
+                factor = 1 if any(self._uncommitted.values()) else 0
+            await asyncio.sleep(min(factor * (loop.time() - began_s), PAUSE_MAX_S))
 
     async def _commit_changes(self, workers: Collection[PartitionWorker]) -> None:
         """Commit all changed positions in one request."""

@@ -199,8 +199,11 @@ class PullService:
                 if part is None:
                     part = parts[node_id] = Acknowledge(settle.caller, settle.group, [], [], [])
                 getattr(part, name).append(each)
-        found = await asyncio.gather(*(self._settle_at(node_id, part, max_wait_s) for node_id, part in parts.items()))
-        return [ack_id for lost in found for ack_id in lost]
+        calls = [self._settle_at(node_id, part, max_wait_s) for node_id, part in parts.items()]
+        if len(calls) == 1:
+            # The usual case needs no task.
+            return await calls[0]
+        return [ack_id for lost in await asyncio.gather(*calls) for ack_id in lost]
 
     async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
         async def attempt(_timeout_s: float) -> Sequence[str]:
@@ -294,7 +297,9 @@ class PullService:
         self._check_rights(asked, topics)
         wanted = GroupSubscription(asked.group, topics, "", None, REBALANCE_MS)
         priorities = checked_priorities(asked.priorities, topics)
-        options = ConsumerOptions(wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, priorities, asked.dead_letter_expired)
+        options = ConsumerOptions(
+            wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, priorities, asked.dead_letter_expired, clients_wait=True
+        )
         # All clients of the group share this member, so it must not depend on the rights of the first one.
         member = THIS_BROKER._replace(host=asked.caller.host, client_id=asked.caller.client_id)
         consumer = self._deliveries.open(member, options)

@@ -41,7 +41,9 @@ class NobodyIsSuspected(LeaderLiveness):
     def __init__(self) -> None:
         pass
 
-    async def settled(self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = 0) -> None:
+    async def settled(
+        self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = 0, *, ping: bool = True
+    ) -> None:
         """Return at once: no leader is suspected."""
 
 

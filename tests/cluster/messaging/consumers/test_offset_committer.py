@@ -85,3 +85,28 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
         return stored
 
     assert simulate(run()) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("clients_wait", "is_alone", "expected"), [(False, False, 15), (True, False, 30), (True, True, 60)]
+)
+def test_commits_follow_each_other_sooner_if_clients_wait(clients_wait: bool, is_alone: bool, expected: int) -> None:
+    """The simulated time is enough for 60 commits without pauses."""
+
+    async def run() -> None:
+        async def commit(*_: object) -> Sequence[int]:
+            await asyncio.sleep(0.01)
+            if not is_alone:
+                committer.add_ack(worker.dispatcher, "of another client")
+            committer.schedule_commit()
+            return [0]
+
+        worker, groups = finished_worker(), Mock(commit=AsyncMock(side_effect=commit))
+        committer = OffsetCommitter(groups, ANYBODY, "g", Mock(), asyncio.Event())
+        committer.schedule_commit()
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.595):
+                await committer.run_offset_commits([worker], clients_wait=clients_wait)
+        assert groups.commit.call_count == expected
+
+    simulate(run())
