@@ -61,6 +61,8 @@ class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
     subscription: int
     end_offset: int
     flushed_offset: int
+    # Consumers on the follower wait for the high watermark.
+    has_readers: bool = False
 
 
 class ReplicationGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -40,7 +40,8 @@ from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import BatchTooLargeError, LogDamagedError, NotCachedError
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
-# A new high watermark is not urgent: it is sent with the next records, or after this time.
+# A new high watermark is only urgent if the follower has readers.
+# Otherwise it is sent with the next records, or after this time.
 WATERMARK_DELAY_S = 0.05
 SMALL_FRAME_BYTES, ACK_WAIT_S = 256 << 10, 0.02
 """After a small frame, the next small one waits for the follower's acknowledgement, but no longer than this.
@@ -68,6 +69,7 @@ class _Subscription(msgspec.Struct, eq=False):
     purges: int
     """`PartitionLog.purges` when the subscription began."""
     from_disk: LogRead | OttlaError | None = None
+    has_readers: bool = False
     sent_high_watermark: int = -1
     sent_local_start_offset: int = -1
     wake_data: Callable[[], None] = lambda: None
@@ -153,6 +155,7 @@ class LeaderSession:
             for ack in frame.acks:
                 subscription = self._subscriptions.get(ack.subscription)
                 if subscription is not None:
+                    subscription.has_readers = ack.has_readers
                     self._acked(subscription, ack.flushed_offset)
             for grant in frame.grants:
                 subscription = self._subscriptions.get(grant.subscription)
@@ -396,7 +399,7 @@ class LeaderSession:
 
     def _mark_late(self, number: int) -> None:
         subscription = self._subscriptions[number]
-        if not isinstance(subscription.partition.role, LeaderState):
+        if subscription.has_readers or not isinstance(subscription.partition.role, LeaderState):
             self._mark_ready(number)
             return
         self._late[number] = None

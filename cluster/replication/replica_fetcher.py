@@ -288,7 +288,7 @@ class ReplicaFetcher:
         if not following.number or position == following.acked:
             return None
         following.acked = position
-        return ReplicaAck(following.number, *position)
+        return ReplicaAck(following.number, *position, has_readers=bool(following.partition.on_commit))
 
     async def _receive(self, stream: PeerStream) -> None:
         while True:
