@@ -107,12 +107,22 @@ def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch
     return StoreDelay(name, kept, delay.delay_ms)
 
 
-async def _check_repeat(shard: CoordinatorShard[DelayStateMachine], keep: StoreDelay) -> None:
-    """Raise InvalidRecordError when different records wait under the same request id."""
-    known = shard.machine.waiting.get(str(keep.name))
-    value = None if known is None else await shard.read_value_at(known.offset)
-    if value is not None:
-        await check_same(decode(value).batch, keep.kept.batch, str(keep.name.where))
+async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
+    """Store a batch. Raises InvalidRecordError if other records wait, or are being stored, under its request id."""
+    name, batch, where = str(request.name), request.kept.batch, str(request.name.where)
+    known, uncommitted = shard.machine.waiting.get(name), shard.machine.uncommitted.setdefault(name, [])
+    uncommitted.append(batch)
+    try:
+        if known is not None:
+            if (value := await shard.read_value_at(known.offset)) is not None:
+                await check_same(decode(value).batch, batch, where)
+        elif len(uncommitted) > 1:
+            await check_same(uncommitted[0], batch, where)
+        await shard.call(request)
+    finally:
+        uncommitted.remove(batch)
+        if not uncommitted:
+            del shard.machine.uncommitted[name]
 
 
 async def ask_all(
@@ -133,9 +143,7 @@ async def ask_all(
 
 async def _ask(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | RepartitionDelay) -> OttlaError | None:
     try:
-        if isinstance(request, StoreDelay):
-            await _check_repeat(shard, request)
-        await shard.call(request)
+        await (_store(shard, request) if isinstance(request, StoreDelay) else shard.call(request))
     except OttlaError as error:
         return error
     return None

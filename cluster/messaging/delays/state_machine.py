@@ -50,6 +50,8 @@ class DelayStateMachine:
 
     def __init__(self, alarm: DeliveryTimer) -> None:
         self.waiting: dict[str, PendingDelivery] = {}
+        self.uncommitted: dict[str, list[bytes]] = {}
+        """By name: the batches of requests in progress. A later one replaces an earlier one, so they must be equal."""
         self._alarm = alarm
         self._by_time: list[tuple[int, int, PendingDelivery]] = []
         self._next_offset = -1

@@ -378,3 +378,25 @@ def test_other_records_with_a_used_id_are_refused_or_delivered(
         await cluster.stop()
 
     simulate(run())
+
+
+@pytest.mark.parametrize("second_node", [0, 1])
+def test_of_concurrent_requests_with_one_id_and_other_records_only_one_is_accepted(second_node: int) -> None:
+    async def run() -> None:
+        cluster = await begin(6)
+        brokers = cluster.brokers()
+        values = ("a/first", "a/second")
+        calls = [
+            publish_once(brokers[node], request(value, "id", delay_ms=500))
+            for node, value in zip((0, second_node), values, strict=True)
+        ]
+        outcomes = await asyncio.gather(*calls, return_exceptions=True)
+        accepted = [
+            value for value, outcome in zip(values, outcomes, strict=True) if not isinstance(outcome, OttlaError)
+        ]
+        await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
+        assert len(accepted) == 1
+        assert [record.value for record in committed(cluster)] == accepted
+        await cluster.stop()
+
+    simulate(run())
