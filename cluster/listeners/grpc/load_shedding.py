@@ -9,10 +9,10 @@ import math
 
 from ottla.errors import ErrorCode, OttlaError
 
-EXPIRED_S = 0.003
+EXPIRED_S = 0.001
 """No commit is faster, so a call with less time left has spent its time in the queue."""
 MIN_TIME_LEFT_S, SHEDDING_S = 0.25, 1.0
-"""After such a call, calls need `MIN_TIME_LEFT_S` for at most `SHEDDING_S`."""
+"""After such a call, those of its connection need `MIN_TIME_LEFT_S` for at most `SHEDDING_S`."""
 
 
 class OverloadedError(OttlaError):
@@ -24,24 +24,24 @@ class OverloadedError(OttlaError):
 
 
 class LoadShedding:
-    """Decides which calls a listener refuses. One principal's short deadlines never affect another."""
+    """Decides which calls a listener refuses. One connection's short deadlines never affect another."""
 
     def __init__(self) -> None:
-        self._principals: set[str] = set()
+        self._connections: set[str] = set()
         self._until_s = -math.inf
 
-    def admit(self, principal: str, time_left_s: float | None) -> None:
+    def admit(self, peer: str, time_left_s: float | None) -> None:
         """Raise OverloadedError for a call that is too late. time_left_s: None for a call without a deadline."""
         if time_left_s is None or time_left_s >= MIN_TIME_LEFT_S:
             return
         now_s = asyncio.get_running_loop().time()
         if now_s >= self._until_s:
-            self._principals.clear()
+            self._connections.clear()
         if time_left_s < EXPIRED_S:
-            if not self._principals:
+            if not self._connections:
                 self._until_s = now_s + SHEDDING_S
-            self._principals.add(principal)
-        if principal in self._principals:
+            self._connections.add(peer)
+        if peer in self._connections:
             raise OverloadedError(
                 f"this node is overloaded and reached the call {1000 * time_left_s:.0f} ms before its deadline; "
                 "nothing was stored: wait, and send fewer requests with more records each"

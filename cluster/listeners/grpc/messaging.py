@@ -51,7 +51,7 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         """Publish the records of one request."""
         caller, time_left_s = caller_of(context, self._listener), context.time_remaining()
         try:
-            self._shedding.admit(caller.principal, time_left_s)
+            self._shedding.admit(context.peer(), time_left_s)
         except OverloadedError as error:
             await abort(context, error)
         answer = self._publish.one(caller, request, time_left_s)

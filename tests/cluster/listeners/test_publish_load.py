@@ -59,16 +59,16 @@ def test_a_stream_with_few_unanswered_requests_never_waits() -> None:
     assert simulate(submit_times(20, interval_s=0.0015)) == pytest.approx([0.0015 * n for n in range(1, 21)])
 
 
-def test_short_deadlines_are_refused_only_after_an_expired_call_of_the_same_principal() -> None:
+def test_short_deadlines_are_refused_only_after_an_expired_call_of_the_same_connection() -> None:
     async def run() -> None:
         shedding = LoadShedding()
         shedding.admit("anna", 0.01)
-        for time_left_s in (0.001, 0.2):
+        for time_left_s in (0.0005, 0.2):
             with pytest.raises(OverloadedError) as raised:
                 shedding.admit("anna", time_left_s)
         assert status_of(raised.value).code == grpc.StatusCode.UNAVAILABLE.value[0]
-        for principal, enough_s in (("anna", 0.3), ("anna", None), ("bob", 0.01)):
-            shedding.admit(principal, enough_s)
+        for connection, enough_s in (("anna", 0.3), ("anna", None), ("bob", 0.01)):
+            shedding.admit(connection, enough_s)
         await asyncio.sleep(SHEDDING_S)
         shedding.admit("anna", 0.01)
 
