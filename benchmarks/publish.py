@@ -29,7 +29,7 @@ from benchmarks.workloads import PARTITIONS, REPLICAS, create_topic
 OTTLA, KAFKA = "Ottla", "Apache Kafka"
 PEERS = {"etcd": ("etcd", "etcd", etcd_cluster), "NATS JetStream": ("nats-server", "nats", nats_cluster)}
 """The program, the API in benchmarks/callers, and the cluster of each system that is compared with gRPC."""
-OVERLOAD_RATE = 6000
+OVERLOAD_RATE = 4000
 
 
 class Load(NamedTuple):

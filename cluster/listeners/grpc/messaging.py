@@ -10,7 +10,6 @@ from ottla.cluster.listeners.grpc import stream_publish
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.errors import abort, or_abort
-from ottla.cluster.listeners.grpc.load_shedding import LoadShedding, OverloadedError
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.publish_atomic import GrpcPublishAtomic
@@ -45,16 +44,11 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
         self._pull = pull
         self._consume = consume
         self._calls = OpenCalls()
-        self._shedding = LoadShedding()
 
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
         """Publish the records of one request."""
-        caller, time_left_s = caller_of(context, self._listener), context.time_remaining()
-        try:
-            self._shedding.admit(context.peer(), time_left_s)
-        except OverloadedError as error:
-            await abort(context, error)
-        answer = self._publish.one(caller, request, time_left_s)
+        caller = caller_of(context, self._listener)
+        answer = self._publish.one(caller, request, context.time_remaining())
         return await self._calls.serve(or_abort(answer, context), context)
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:

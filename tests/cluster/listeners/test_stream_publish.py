@@ -1,4 +1,4 @@
-"""The gRPC listener under many small requests: a pipelining stream, and calls that have waited too long."""
+"""A stream that sends requests without waiting for responses shares rounds; other streams do not wait."""
 
 import asyncio
 from typing import Any
@@ -9,8 +9,6 @@ import pytest
 
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc import stream_publish
-from ottla.cluster.listeners.grpc.errors import status_of
-from ottla.cluster.listeners.grpc.load_shedding import SHEDDING_S, LoadShedding, OverloadedError
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.messaging.publishing.rounds import Outcome
 from ottla.lab.loop import simulate
@@ -57,19 +55,3 @@ def test_a_pipelining_stream_submits_its_requests_together() -> None:
 
 def test_a_stream_with_few_unanswered_requests_never_waits() -> None:
     assert simulate(submit_times(20, interval_s=0.0015)) == pytest.approx([0.0015 * n for n in range(1, 21)])
-
-
-def test_short_deadlines_are_refused_only_after_an_expired_call_of_the_same_connection() -> None:
-    async def run() -> None:
-        shedding = LoadShedding()
-        shedding.admit("anna", 0.01)
-        for time_left_s in (0.0005, 0.2):
-            with pytest.raises(OverloadedError) as raised:
-                shedding.admit("anna", time_left_s)
-        assert status_of(raised.value).code == grpc.StatusCode.UNAVAILABLE.value[0]
-        for connection, enough_s in (("anna", 0.3), ("anna", None), ("bob", 0.01)):
-            shedding.admit(connection, enough_s)
-        await asyncio.sleep(SHEDDING_S)
-        shedding.admit("anna", 0.01)
-
-    simulate(run())
