@@ -23,9 +23,9 @@ from benchmarks.clusters import TIMEOUT_S, ProcessCluster
 from benchmarks.process_usage import cpu_s
 from benchmarks.workloads import REPLICAS, create_topic, gap_after_kill, is_in_sync, wait_until
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.node_ids import host_node_ids
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from ottla.node_ids import host_node_ids
 
 CORE_SHARE, PERIOD_US = 0.15, 10_000
 CGROUPS = Path("/sys/fs/cgroup")

@@ -3,8 +3,8 @@
 from collections import Counter
 from collections.abc import Collection, Container
 
+from ottla.common.histogram import Durations
 from ottla.errors import ErrorCode
-from ottla.histogram import Durations
 
 COUNTED_ITEMS_MAX = 200
 """The listeners look for errors in this many items of a response, so that a long one costs little time."""

@@ -91,11 +91,3 @@ class ConfigurationError(OttlaError):
     """The node's own configuration is invalid."""
 
     code = ErrorCode.INVALID_CONFIG
-
-
-class SettingsNotAcceptedError(ConfigurationError):
-    """Lists the problems of several settings. It reaches only the operator, so no problem is left out."""
-
-    def __str__(self) -> str:
-        """Return one line for each argument."""
-        return "\n  ".join([f"{len(self.args)} settings are not accepted:", *self.args])

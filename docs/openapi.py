@@ -15,7 +15,7 @@ from ottla.cluster.console.site.errors import ApiErrorBody
 
 ROOT = Path(__file__).parents[1]
 TARGET = ROOT / "cluster" / "console" / "static" / "openapi.json"
-NODE, WORKER = "cluster/console", "ottla/console"
+NODE, WORKER = "cluster/console", "ottla/console_worker"
 """The folders with the operations of the node and of its worker."""
 REFERENCE = "#/components/schemas/{name}"
 JSON = "application/json"

@@ -12,7 +12,8 @@ from contextlib import suppress
 from random import Random
 from typing import Protocol
 
-from ottla.callbacks import Callbacks
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.proposals import PendingReads, Proposals
 from ottla.kraft.raft.config import RaftConfig
@@ -26,7 +27,6 @@ from ottla.kraft.snapshot_file import describe
 from ottla.kraft.store import RaftStore
 from ottla.kraft.store_writer import StoreWriter
 from ottla.kraft.transport import RaftTransport
-from ottla.node_log import get_logger
 
 log = get_logger("raft")
 

@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Collection, Mapping
 
-from ottla.clock import Clock
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.degradation import HEALTHY, SLOW_BROKER, Health, Reason
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.requests import BrokerHeartbeat
 from ottla.kraft.metadata.soft_state.health_judge import HealthJudge
-from ottla.node_log import get_logger
 
 log = get_logger("controller")
 

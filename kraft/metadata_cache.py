@@ -4,12 +4,12 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple, Protocol
 
-from ottla.callbacks import Callbacks
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, snapshot_records
 from ottla.kraft.raft.messages import Entry, EntryKind
-from ottla.node_log import get_logger
 
 log = get_logger("metadata")
 

@@ -14,10 +14,11 @@ from uuid import UUID
 
 import msgspec
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.histogram import Durations
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.histogram import Durations
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata import records
@@ -55,7 +56,6 @@ from ottla.kraft.metadata.soft_state.broker_presence import BrokerPresence
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.raft.errors import NotLeaderError
 from ottla.kraft.raft.ready import LeadershipFact, Role
-from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 
 log = get_logger("controller")

@@ -8,7 +8,7 @@ from zlib import crc32
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.kraft.raft.membership import Membership
 from ottla.kraft.raft.messages import SnapshotMeta
 from ottla.storage import checkpoint

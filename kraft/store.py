@@ -13,7 +13,7 @@ from contextlib import contextmanager
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.kraft import snapshot_file, synced_end
 from ottla.kraft.raft.messages import Entry, EntryKind, HardState, SnapshotMeta
 from ottla.kraft.raft.ready import ChunkReceived, ChunkToSend, Persist, Restored

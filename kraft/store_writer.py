@@ -4,10 +4,10 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
+from ottla.common.node_log import get_logger
 from ottla.kraft.raft.messages import SnapshotMeta
 from ottla.kraft.raft.ready import Persist
 from ottla.kraft.store import RaftStore
-from ottla.node_log import get_logger
 from ottla.storage.errors import DiskFullError
 
 log = get_logger("raft")

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Generic, TypeVar
 
-from ottla.clock import real_time
-from ottla.concurrency import run_uncancelled
+from ottla.common.clock import real_time
+from ottla.common.concurrency import run_uncancelled
 from ottla.storage.work_steps import Steps
 
 T = TypeVar("T")

@@ -8,7 +8,7 @@ from struct import Struct
 
 from crc32c import crc32c
 
-from ottla.formats import Format
+from ottla.common.formats import Format
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError

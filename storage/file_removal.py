@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from threading import Event
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 from ottla.storage.disk import NO_DESCRIPTORS
 from ottla.storage.file_sync import sync_path
 

@@ -6,7 +6,7 @@ import sys
 from contextlib import suppress
 from functools import cache
 
-from ottla.fsync import sync_file, sync_folder
+from ottla.common.fsync import sync_file, sync_folder
 
 _SYNCFS_REPORTS_ERRORS_SINCE = (5, 8)
 WRITE_AND_WAIT = 7

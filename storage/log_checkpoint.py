@@ -2,7 +2,7 @@
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError

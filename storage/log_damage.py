@@ -6,7 +6,7 @@ segment's damaged ranges, or ends it.
 
 from collections.abc import Iterable
 
-from ottla.callbacks import Callbacks
+from ottla.common.callbacks import Callbacks
 from ottla.storage.segment import Segment
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage import checkpoint

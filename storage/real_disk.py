@@ -16,8 +16,8 @@ from itertools import count
 from pathlib import Path
 from typing import TypeVar
 
-from ottla.concurrency import run_uncancelled
-from ottla.fsync import sync_file
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.fsync import sync_file
 from ottla.records.buffer import Buffer
 from ottla.storage.background import BackgroundThread
 from ottla.storage.disk import DISK_FULL_ERRNOS, NO_DESCRIPTORS, DiskFile, DiskLock

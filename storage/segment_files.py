@@ -3,7 +3,7 @@
 All other modules get segments here and read them through `Segment.file`.
 """
 
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 from ottla.storage.disk import Disk, DiskFile
 from ottla.storage.lost_end import LostEnd
 from ottla.storage.segment import Segment

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 from typing import Protocol, TypeVar
 from weakref import WeakKeyDictionary
 
-from ottla.cpu_threads import cpu_thread_slot, run_in_held_slot
+from ottla.common.cpu_threads import cpu_thread_slot, run_in_held_slot
 from ottla.storage.errors import NotCachedError
 
 T = TypeVar("T")

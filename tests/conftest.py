@@ -9,8 +9,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests.needs import SKIP_PREFIX, is_available, skip_without
-from tests.seeds import FIRST_SEED
 from tests.stages import STAGES, stage_of
+from tests.support.seeds import FIRST_SEED
 
 LEVELS = ("test", "ci", "nightly")
 

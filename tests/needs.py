@@ -13,7 +13,7 @@ from typing import NoReturn
 import pytest
 
 from ottla.chaos.targets.lossy_file_system import can_mount
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 SHARED = ROOT.parent / "shared"
 """The maintainers' folder with other projects' test suites. A plain clone lacks it."""

@@ -3,7 +3,7 @@
 import re
 from functools import cache
 
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 NIGHTLY = {
     "suite-librdkafka": r"compat/test_suites.py.*\[librdkafka",
@@ -48,7 +48,9 @@ def stage_of(test_id: str, level: str) -> str | None:
 
 @cache
 def _has_random_inputs(path: str) -> bool:
-    return bool(re.search(r"^from (hypothesis|tests\.seeds)\b", (ROOT / path).read_text("utf-8"), re.MULTILINE))
+    return bool(
+        re.search(r"^from (hypothesis|tests\.support\.seeds)\b", (ROOT / path).read_text("utf-8"), re.MULTILINE)
+    )
 
 
 if __name__ == "__main__":

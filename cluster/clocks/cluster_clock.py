@@ -3,12 +3,12 @@
 from collections.abc import Mapping
 from typing import Protocol
 
-from ottla.callbacks import Callbacks
-from ottla.clock import real_time
 from ottla.cluster.clocks.corrected_time import CorrectedTime
 from ottla.cluster.clocks.loop_clock import EventLoopTime, LoopClock
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import real_time
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.replies import HeartbeatReply
-from ottla.node_log import get_logger
 
 log = get_logger("clock")
 

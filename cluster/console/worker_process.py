@@ -1,4 +1,4 @@
-"""Runs the console worker (`ottla/console`) as a child process, and relays requests to it.
+"""Runs the console worker (`ottla/console_worker`) as a child process, and relays requests to it.
 
 The worker decodes and searches records, so that hostile contents can neither block the node's event loop nor use up its
 memory. It starts with the first request, and ends when it is idle. After repeated crashes it starts only after a pause.
@@ -21,7 +21,6 @@ from urllib.parse import parse_qs
 
 import msgspec
 
-from ottla.child_process import ChildProcess, RestartBackoff
 from ottla.cluster.console.routes import ApiRequest, Download, client_of
 from ottla.cluster.console.worker_protocol import (
     NodeCertificate,
@@ -40,10 +39,11 @@ from ottla.cluster.settings.cgroup_limits import memory_limit
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.concurrency import run_uncancelled
+from ottla.common.child_process import ChildProcess, RestartBackoff
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.peer_tls import PeerTls
@@ -254,7 +254,7 @@ def _spawn(settings: WorkerSettings) -> ChildProcess:
     """Start a worker that inherits only its control socket and standard error. Raises OSError."""
     environment = {name: value for name, value in os.environ.items() if not name.startswith("OTTLA_")}
     environment |= {"PYTHONPATH": os.pathsep.join(sys.path), "MALLOC_ARENA_MAX": "2"}
-    process = ChildProcess.spawn("-P", "-m", "ottla.console", stdout=subprocess.DEVNULL, env=environment)
+    process = ChildProcess.spawn("-P", "-m", "ottla.console_worker", stdout=subprocess.DEVNULL, env=environment)
     # If the worker has already ended, its exit code reports that.
     with suppress(ConnectionError):
         process.connection.sendall(msgspec.json.encode(settings) + b"\n")

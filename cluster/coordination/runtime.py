@@ -8,8 +8,6 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any, Generic, Protocol
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
@@ -17,9 +15,11 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.coordination.state_machine import MachineT, MachineT_co
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
-from ottla.node_log import get_logger
 from ottla.storage.errors import LogDamagedError
 
 log = get_logger("coordination")

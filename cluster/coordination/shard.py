@@ -9,8 +9,6 @@ from functools import cached_property, partial
 from itertools import count
 from typing import Any, Generic, TypeVar
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.coordination.batches import batches, stored_records
 from ottla.cluster.coordination.deadlines import Deadlines
 from ottla.cluster.coordination.errors import (
@@ -32,9 +30,11 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.waiting import fail
-from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.records.stream import decode_batches
 from ottla.records.transactions import Marker

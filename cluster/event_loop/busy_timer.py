@@ -3,7 +3,7 @@
 from collections.abc import Coroutine, Generator
 from typing import Any, Generic, TypeVar
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 
 T = TypeVar("T")
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from types import CoroutineType
 from typing import Any
 
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("node")
 

@@ -4,8 +4,8 @@ from collections.abc import Callable, Iterable, Iterator
 from heapq import merge
 from typing import Any, TypeVar
 
-from ottla.clock import real_time
-from ottla.interleaving import INTERLEAVING
+from ottla.common.clock import real_time
+from ottla.common.interleaving import INTERLEAVING
 from ottla.storage.work_steps import yield_to_loop
 
 HELD_S = 0.005

@@ -10,16 +10,16 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from enum import Enum
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.clocks.cluster_clock import ClusterClock
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.peers.incarnation import Incarnation
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.degradation import HEALTHY, Health, Measurements
 from ottla.kraft.metadata.replies import BrokerRegistered, HeartbeatReply
 from ottla.kraft.metadata.requests import BrokerHeartbeat, ReadIndex
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 
 log = get_logger("lease")
 

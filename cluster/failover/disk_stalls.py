@@ -7,8 +7,8 @@ import asyncio
 
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.health_monitor import HealthMonitor
+from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
-from ottla.node_log import get_logger
 from ottla.storage.group_commit import GroupCommit
 
 log = get_logger("lease")

@@ -5,19 +5,19 @@ import logging
 from collections import deque
 from contextlib import closing
 
-from ottla.clock import Clock
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.network import PeerGoneError, PeerNetwork, PeerRefusedError
 from ottla.cluster.peers.raft_links import PING
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.degradation import Measurements
 from ottla.kraft.metadata.records import RELAY_LEVEL
 from ottla.kraft.metadata.soft_state.health_judge import BROKEN_ROUND_TRIP_MS, SLOW_ROUND_TRIP_MS, SLOW_SYNC_MS
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 from ottla.storage.disk import NO_DESCRIPTORS, Disk, shortage
 
 log = get_logger("health")

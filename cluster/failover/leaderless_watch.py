@@ -15,6 +15,7 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.errors import NotControllerError
@@ -24,7 +25,6 @@ from ottla.kraft.metadata.replies import LeadersElected
 from ottla.kraft.metadata.requests import ComparedLogs, LogEnd, RecoverPartitions
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
-from ottla.node_log import get_logger
 from ottla.storage.log_directory import LogDirectory
 from ottla.storage.partition_log import PartitionLog
 

@@ -18,13 +18,13 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.replication.partition import TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import NO_LEADER
 from ottla.kraft.metadata.replies import LogsDiscarded
 from ottla.kraft.metadata.requests import DiscardLogs
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.node_log import get_logger
 from ottla.storage.log_directory import LogIdentity
 from ottla.storage.replaced_logs import ReplacedLog
 

@@ -11,8 +11,6 @@ from contextlib import contextmanager
 from itertools import islice
 from typing import NamedTuple
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.failover.local_changes import LocalChanges, LocalReplica, local_changes, unassigned_logs
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.failover.pending_logs import PendingLogs
@@ -21,10 +19,12 @@ from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import ElectedState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.effective_config import broker_value, config_layers
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegistration, changed_configs
 from ottla.kraft.metadata.records import ResourceType
-from ottla.node_log import get_logger
 from ottla.storage.log_config import LogConfig
 
 log = get_logger("failover")

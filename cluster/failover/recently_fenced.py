@@ -6,7 +6,7 @@ listed. Other clients must not get such a broker: Java's admin client keeps send
 listed (KAFKA-20673).
 """
 
-from ottla.clock import Clock
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage
 
 KEPT_MS = 60_000

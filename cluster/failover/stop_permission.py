@@ -4,7 +4,7 @@ import asyncio
 from contextlib import suppress
 
 from ottla.cluster.failover.broker_lease import BrokerLease
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("broker")
 

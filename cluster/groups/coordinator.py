@@ -20,7 +20,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitK
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
-from ottla.formats import unknown_format
+from ottla.common.formats import unknown_format
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 

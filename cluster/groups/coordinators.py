@@ -6,8 +6,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from typing import NamedTuple
 
-from ottla.callbacks import Callbacks
-from ottla.clock import IS_SIMULATED, Clock, real_time
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
@@ -21,6 +19,8 @@ from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitK
 from ottla.cluster.groups.requests import ExpireOffsets, HostGone, TopicsGone
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import IS_SIMULATED, Clock, real_time
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.kraft.metadata_cache import Metadata

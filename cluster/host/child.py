@@ -24,10 +24,10 @@ from ottla.cluster.node.process import exit_reason, report, run_configured_node,
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig, SettingsSources
+from ottla.common.node_ids import host_node_ids
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import UnregisterBrokerRequest
-from ottla.node_ids import host_node_ids
-from ottla.node_log import get_logger
 from ottla.storage.errors import REPLACE_DIRECTORY, DataDirectoryError
 
 log = get_logger("host")

@@ -8,7 +8,7 @@ from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.endpoints import PEER, Endpoint, advertised, control_port, listeners, parse_voters
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig
 from ottla.cluster.settings.security_protocols import security_protocols
-from ottla.node_ids import host_node_ids
+from ottla.common.node_ids import host_node_ids
 
 NODE_ID_MAX = 2**31 - 1
 PORT_MAX = 65535

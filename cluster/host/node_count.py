@@ -5,8 +5,8 @@ from pathlib import Path
 from ottla.certificates.secret_files import replace_file
 from ottla.cluster.host.sizing import COUNTS
 from ottla.cluster.settings.node_config import NODES_FOLDER, NodeConfig
-from ottla.fsync import sync_folder
-from ottla.node_ids import NODES_PER_HOST_MAX, host_node_ids
+from ottla.common.fsync import sync_folder
+from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
 from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import FILE_MODE, FOLDER_MODE
 

@@ -9,8 +9,8 @@ from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, json
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, merge_pages, text
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, merge_pages, text
 
 HEALTH_KEYS = {"/readyz": "ready", "/startupz": "started"}
 METRICS_PATHS = ("/metrics", "/public_metrics")

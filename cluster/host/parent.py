@@ -24,8 +24,8 @@ from ottla.cluster.settings.cgroup_limits import core_limit, memory_limit
 from ottla.cluster.settings.endpoints import PEER
 from ottla.cluster.settings.node_config import NodeConfig, SettingsSources
 from ottla.cluster.settings.security_protocols import listener_config, security_protocols
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 log = get_logger("host")
 

@@ -5,9 +5,9 @@ from typing import NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.membership.join_decision import nodes
+from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import HOSTS_LEVEL
-from ottla.node_ids import NODES_PER_HOST_MAX, host_node_ids
 
 AUTO_MAX = 8
 """With more nodes, the network is usually the limit."""

@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ottla.child_process import RestartBackoff
+from ottla.common.child_process import RestartBackoff
 
 PAUSES_S = (0.1, 0.5, 1.0, 2.0)
 """The pauses before restarts. One more failure in a row stops the host."""

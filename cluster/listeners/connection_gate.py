@@ -9,7 +9,7 @@ from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.services.address_quotas import AddressQuotas
 from ottla.cluster.services.quota_buckets import TokenBucket
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("security")
 

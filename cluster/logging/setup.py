@@ -7,7 +7,7 @@ from typing import Any
 
 import structlog
 
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("node")
 

@@ -15,11 +15,11 @@ from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.raft.membership import Membership
-from ottla.node_log import get_logger
 
 log = get_logger("quorum")
 

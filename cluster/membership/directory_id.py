@@ -7,7 +7,7 @@ import random
 from typing import NamedTuple
 from uuid import UUID
 
-from ottla import formats
+from ottla.common import formats
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import UnreadableFileError

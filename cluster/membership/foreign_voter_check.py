@@ -9,8 +9,8 @@ from ottla.cluster.membership.lineage import LeftBehindError
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerNetwork
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
-from ottla.node_log import get_logger
 
 log = get_logger("quorum")
 

@@ -3,13 +3,13 @@
 import asyncio
 
 from ottla.cluster.peers.raft_links import RaftLinks
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.raft.errors import NotLeaderError
 from ottla.kraft.raft.membership import MembershipChange
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.raft.status import RaftStatus
-from ottla.node_log import get_logger
 
 log = get_logger("quorum")
 

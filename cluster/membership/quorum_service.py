@@ -7,17 +7,17 @@ from typing import Protocol
 import msgspec
 from msgspec import Struct
 
-from ottla.clock import Clock
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.membership.admission import JoinQuorum, VoterError, next_change
 from ottla.cluster.membership.introductions import request_introduction
 from ottla.cluster.peers.network import Peer, PeerNetwork, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, NotControllerError, Refusal
 from ottla.kraft.raft.membership import ChangeKind, Member, Membership, MembershipChange
 from ottla.kraft.raft.status import RaftStatus
-from ottla.node_log import get_logger
 
 log = get_logger("quorum")
 

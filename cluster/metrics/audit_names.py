@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from ottla.cluster.counters import AuditCounters
 from ottla.cluster.security.audit.events import AuditKind
-from ottla.prometheus import Family, MetricKind, one
+from ottla.common.prometheus import Family, MetricKind, one
 
 _COUNTED = (
     ("ottla_logins_total", AuditKind.LOGIN, "Successful logins."),

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from ottla.cluster.metrics.node_snapshot import BackupFacts
-from ottla.prometheus import Family, MetricKind, one
+from ottla.common.prometheus import Family, MetricKind, one
 
 
 def backup_families(facts: BackupFacts) -> Iterator[Family]:

@@ -7,7 +7,6 @@ import asyncio
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
@@ -23,6 +22,7 @@ from ottla.cluster.metrics.reports import (
 )
 from ottla.cluster.metrics.scrape_times import is_first
 from ottla.cluster.peers.rpc import PeerRpc
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata_cache import Metadata
 

@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets, total_lag
+from ottla.common.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, one
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
-from ottla.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, one
 
 PER_PARTITION = 7
 """The number of families with a series for each partition."""

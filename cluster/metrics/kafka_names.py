@@ -7,7 +7,6 @@ There are two common spellings: Strimzi's (`..._total`, `..._percent`) and that 
 from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
-from ottla.clock import wall_ms
 from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.audit_names import audit_families
@@ -15,8 +14,9 @@ from ottla.cluster.metrics.backup_names import backup_families
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
+from ottla.common.clock import wall_ms
+from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, one
 from ottla.kraft.raft.ready import Role
-from ottla.prometheus import Family, MetricKind, Sample, histogram, labels, one
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
 ERRORS_OF_METADATA = 0

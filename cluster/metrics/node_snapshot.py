@@ -6,7 +6,7 @@ from typing import NamedTuple
 from ottla.cluster.counters import AuditCounters, IsrChanges, TlsCounters, TopicCounters
 from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.process import ProcessFacts
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
 from ottla.kraft.metadata.degradation import Degradation
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.raft.status import RaftStatus

@@ -11,7 +11,7 @@ from importlib.metadata import version
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, total_lag
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
-from ottla.prometheus import Family, MetricKind, Sample, escaped, histogram, labels, one
+from ottla.common.prometheus import Family, MetricKind, Sample, escaped, histogram, labels, one
 
 REQUESTS = {"Produce": "produce", "FetchConsumer": "consume"}
 VERSION = version("ottla")

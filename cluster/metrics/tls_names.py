@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 
 from ottla.cluster.counters import TlsCounters
-from ottla.prometheus import Family, MetricKind, Sample, labels
+from ottla.common.prometheus import Family, MetricKind, Sample, labels
 
 DAY_S = 86_400
 _COUNTED = (

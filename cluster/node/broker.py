@@ -71,21 +71,22 @@ from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.groups import GroupService
 from ottla.cluster.services.offsets import OffsetService
-from ottla.cluster.services.open_transactions import OpenTransactionService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
-from ottla.cluster.services.transaction_admin import TransactionAdminService
-from ottla.cluster.services.transaction_markers import MarkerSender, MarkerWriter
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.admin import TransactionAdminService
+from ottla.cluster.services.transactions.markers import MarkerSender, MarkerWriter
+from ottla.cluster.services.transactions.open_transactions import OpenTransactionService
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.settings.cgroup_limits import memory_share
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.endpoints import PEER, Endpoint, parse_voters
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.health_watch import HealthWatch
@@ -97,7 +98,6 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
-from ottla.node_log import get_logger
 from ottla.object_store.store import ObjectStore
 from ottla.storage.disk import Disk
 from ottla.storage.log_config import LogConfig

@@ -25,8 +25,8 @@ from ottla.cluster.node.platform import HostMember
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.node_log import get_logger
-from ottla.prometheus import labels
+from ottla.common.node_log import get_logger
+from ottla.common.prometheus import labels
 from ottla.storage.disk import Disk
 from ottla.v1 import messaging_pb2 as pb
 

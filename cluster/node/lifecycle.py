@@ -5,10 +5,10 @@ import asyncio
 from ottla.cluster.membership.lineage import LeftBehindError
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.peer_service import BrokerPeerService
-from ottla.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.node_log import get_logger
 from ottla.kraft import recovery
 from ottla.kraft.metadata.effective_config import ignored_static
-from ottla.node_log import get_logger
 
 log = get_logger("broker")
 

@@ -8,8 +8,8 @@ from ottla.cluster.listeners.http_addresses import http_address
 from ottla.cluster.metrics import exporter_names, kafka_names, redpanda_names
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.node.node_survey import FRESH_S, NodeSurvey
+from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, render
 from ottla.kraft.metadata_cache import Metadata
-from ottla.prometheus import OPENMETRICS, PLAIN, Family, render
 
 SPELLINGS = {"strimzi": kafka_names.STRIMZI, "confluent": kafka_names.CONFLUENT}
 

@@ -60,9 +60,9 @@ from ottla.cluster.settings.endpoints import (
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.replication_defaults import replication_defaults
 from ottla.cluster.settings.security_protocols import insecure_listeners
-from ottla.concurrency import run_uncancelled
-from ottla.histogram import Durations
-from ottla.node_log import get_logger
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.histogram import Durations
+from ottla.common.node_log import get_logger
 
 log = get_logger("node")
 

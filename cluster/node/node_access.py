@@ -21,11 +21,11 @@ from ottla.cluster.security.authentication.login import OAUTHBEARER
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authorization.standard_authorizer import Denial, StandardAuthorizer
 from ottla.cluster.security.caller import Caller
-from ottla.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.replies import Reply
 from ottla.kraft.metadata.requests import ControllerRequest
-from ottla.node_log import get_logger
 from ottla.storage.log_directory import LOCK_FILE
 
 if TYPE_CHECKING:

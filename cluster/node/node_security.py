@@ -21,8 +21,8 @@ from ottla.cluster.settings.security_protocols import (
     refuse_insecure_listeners,
     security_protocols,
 )
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.listener_tls import ListenerTls

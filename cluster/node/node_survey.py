@@ -21,7 +21,7 @@ from ottla.cluster.metrics.process import process_facts
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.storage.disk import Disk
 

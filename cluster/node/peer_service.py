@@ -5,9 +5,9 @@ import msgspec
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import INTRODUCE, AcceptedStream, PeerGoneError, PeerStream
 from ottla.cluster.peers.raft_links import PING, protocol_frame
-from ottla.formats import UnknownFormatError
+from ottla.common.formats import UnknownFormatError
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.node_log import get_logger
 
 log = get_logger("peers")
 

@@ -15,7 +15,7 @@ from ottla.cluster.listeners.kafka.responders import RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers.network import PeerNetwork
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DataDirectoryError
 

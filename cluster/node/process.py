@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NoReturn
 
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 
 if TYPE_CHECKING:
@@ -68,7 +68,7 @@ def run_configured_node(
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure
-    from ottla.concurrency import run_until_first_ends
+    from ottla.common.concurrency import run_until_first_ends
 
     configure(settings.log_level, settings.log_format, None if host is None else settings.node_id)
     report_failure = partial(report, log_format=settings.log_format) if host is None else host.report_failure

@@ -4,7 +4,6 @@ import random
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.failover.controller_client import ControllerClient
 from ottla.cluster.object_storage.keys import logs_folder
 from ottla.cluster.replication.housekeeping import Housekeeping
@@ -12,6 +11,7 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
+from ottla.common.clock import Clock
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.errors import InvalidRequestError

@@ -4,7 +4,6 @@ import asyncio
 from functools import cached_property
 from typing import TYPE_CHECKING, NamedTuple
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.failover.controller_locator import ControllerLocator
 from ottla.cluster.object_storage import messages as m
@@ -14,11 +13,12 @@ from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.security.audit.events import AuditEvent
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.remote_log import Loss, LossState, RemoteState
 from ottla.kraft.metadata.requests import AlterRemoteLogs, LossAcceptance
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.object_storage.runtime import StorageRuntime

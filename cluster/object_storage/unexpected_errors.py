@@ -5,11 +5,11 @@ import logging
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.object_storage.messages import BackupError
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 RESTART_S = 15.0
 

@@ -38,9 +38,9 @@ from ottla.cluster.peers.ports import bind_grpc
 from ottla.cluster.peers.tcp_streams import detect_unreachable_host
 from ottla.cluster.peers.tls_detection import listens_with_tls
 from ottla.cluster.settings.endpoints import PEER, Endpoint
-from ottla.concurrency import cancelled_by_us, run_uncancelled
+from ottla.common.concurrency import cancelled_by_us, run_uncancelled
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.peer_tls import PeerTls

@@ -26,7 +26,7 @@ from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import client_certificate
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("grpc")
 

@@ -26,8 +26,8 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.request_stream import RequestStream
 from ottla.cluster.peers.tcp_streams import TcpStreams
 from ottla.cluster.settings.endpoints import PEER, Endpoint
-from ottla.concurrency import run_uncancelled
-from ottla.node_log import get_logger
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.peer_tls import PeerTls

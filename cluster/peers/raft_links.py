@@ -10,12 +10,12 @@ import random
 from collections import deque
 from collections.abc import Iterable, Mapping
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.peers import network as peer_network
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream, Probe
-from ottla.concurrency import run_until_first_ends
+from ottla.common.callbacks import Callbacks
+from ottla.common.concurrency import run_until_first_ends
+from ottla.common.node_log import get_logger
 from ottla.kraft.raft.messages import AnyMessage, decode, encode
-from ottla.node_log import get_logger
 
 log = get_logger("peers")
 

@@ -18,9 +18,9 @@ from ottla.cluster.peers.network import (
     PeerService,
     PeerStream,
 )
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 log = get_logger("peers")
 

@@ -31,7 +31,7 @@ from ottla.cluster.peers.network import (
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.tls.peer_tls import PeerTls

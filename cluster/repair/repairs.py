@@ -21,10 +21,10 @@ from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import FollowerState, LeaderState
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 from ottla.storage.errors import UnusableCopyError
 from ottla.storage.log_directory import LogDirectory
 

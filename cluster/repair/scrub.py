@@ -9,11 +9,11 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
-from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 from ottla.storage import checkpoint
 from ottla.storage.errors import UnreadableFileError
 from ottla.storage.log_directory import LogDirectory, LogKey

@@ -6,9 +6,9 @@ log cannot do that: it starts over when the cluster is recovered without this no
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.image import MetadataPosition
-from ottla.node_log import get_logger
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk
 from ottla.storage.errors import UnreadableFileError

@@ -10,9 +10,9 @@ import asyncio
 import logging
 from collections.abc import Hashable
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
-from ottla.node_log import get_logger
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.errors import DiskFullError
 

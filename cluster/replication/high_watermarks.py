@@ -10,13 +10,13 @@ from uuid import UUID
 
 import msgspec
 
-from ottla import formats
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.common import formats
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.requests import LostLog
-from ottla.node_log import get_logger
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.errors import LogOfflineError, UnreadableFileError

@@ -5,17 +5,17 @@ import logging
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.clocks.recorded_times import ClockLag, RecordedTimes
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.settings.dynamic_config import DynamicConfig
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 
 log = get_logger("housekeeping")
 

@@ -13,15 +13,15 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import NamedTuple, Protocol
 
-from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import NONE_DEGRADED, DegradedFollowers, LeaderState
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.degradation import DELAYS_COMMITS, Health
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.isr_changes import DEFINITE_REFUSALS
-from ottla.node_log import get_logger
 
 log = get_logger("isr")
 

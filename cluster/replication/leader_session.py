@@ -7,8 +7,6 @@ from typing import Protocol
 
 import msgspec
 
-from ottla import formats
-from ottla.clock import Clock
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.peers.network import PeerStream
@@ -31,10 +29,12 @@ from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
-from ottla.concurrency import run_until_first_ends
+from ottla.common import formats
+from ottla.common.clock import Clock
+from ottla.common.concurrency import run_until_first_ends
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
-from ottla.node_log import get_logger
 from ottla.records.stream import batch_count
 from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import BatchTooLargeError, LogDamagedError, NotCachedError

@@ -9,13 +9,13 @@ from contextlib import contextmanager
 from typing import NamedTuple
 from uuid import UUID
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotEnoughReplicasError, NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.replication.commit_waiters import CommitWaiters
 from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.log_results import Appended, LogRead
 from ottla.cluster.replication.partition_state import ElectedState, FollowerState, LeaderState
 from ottla.cluster.replication.read_replica import ReplicaBehindError
+from ottla.common.callbacks import Callbacks
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG

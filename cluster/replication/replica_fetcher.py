@@ -11,8 +11,6 @@ from uuid import UUID
 
 import msgspec
 
-from ottla import formats
-from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.peers.network import Peer, PeerGoneError, PeerNetwork, PeerRefusedError, PeerStream
@@ -33,9 +31,11 @@ from ottla.cluster.replication.last_batch import last_crcs
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replication_quota import ReplicationQuota
 from ottla.cluster.replication.truncation_guard import TruncationGuard
-from ottla.concurrency import run_until_first_ends
+from ottla.common import formats
+from ottla.common.clock import Clock
+from ottla.common.concurrency import run_until_first_ends
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.node_log import get_logger
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError
 from ottla.storage.log_truncation import TruncationPlan

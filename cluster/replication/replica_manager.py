@@ -8,8 +8,6 @@ from contextlib import suppress
 from functools import partial
 from uuid import UUID
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.counters import IsrChanges
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
@@ -27,10 +25,12 @@ from ottla.cluster.replication.replica_fetcher import ReplicaFetcher
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from ottla.cluster.replication.truncation_guard import TruncationGuard
 from ottla.cluster.replication.uploaded_end import continue_after_uploads
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.degradation import Health
 from ottla.kraft.metadata.image import MetadataPosition, PartitionRegistration
-from ottla.node_log import get_logger
 from ottla.storage.disk import shortage
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.group_commit import GroupCommit

@@ -9,9 +9,9 @@ from collections.abc import Callable, Hashable, Mapping
 from typing import Generic, NamedTuple, TypeVar
 from uuid import UUID
 
-from ottla.clock import Clock
 from ottla.cluster.replication.frames import GRANT_BYTES
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.config_engine import INT64_MAX
 
 BURST_S = 1.0

@@ -8,7 +8,7 @@ import logging
 
 from ottla.cluster.logging.rate_limited_logger import RateLimitedLogger
 from ottla.cluster.replication.partition import Partition
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.storage.stray_logs import StrayLogs
 
 log = get_logger("replicas")

@@ -3,7 +3,6 @@
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
@@ -18,6 +17,8 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.request_splitting import merge_replies, split_request
 from ottla.cluster.services.startup_topic_creation import StartupTopicCreation
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.assignments import MAX_PARTITIONS_PER_REQUEST
 from ottla.kraft.metadata.client_metrics import describe_client_metrics
@@ -56,7 +57,6 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import MAX_BATCH_BYTES
 

@@ -3,12 +3,12 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.remote_tier import RemoteTier
 from ottla.cluster.services.served_partitions import ServedPartitions
+from ottla.common.callbacks import Callbacks
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.storage.errors import OffsetOutOfRangeError

@@ -5,13 +5,13 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.security.audit.changes import UNCONFIRMED
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
 
 HOUR_MS = 3_600_000
 ADVANCES_PER_HOUR = 20

@@ -9,7 +9,6 @@ from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from typing import NamedTuple, NoReturn
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError, NotCoordinatorError
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import UnknownTopicOrPartitionError
@@ -46,7 +45,8 @@ from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.group_audit import GroupAudit
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.concurrency import run_until_first_ends
+from ottla.common.clock import Clock
+from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata_cache import Metadata
 from ottla.records.transactions import ProducerIdAndEpoch

@@ -5,12 +5,12 @@ from types import MappingProxyType
 
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
-from ottla.node_log import get_logger
 
 log = get_logger("topics")
 

@@ -2,7 +2,6 @@
 
 from collections.abc import Collection, Iterator
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.repair.repairs import Repairs
 from ottla.cluster.repair.scrub import Scrub
@@ -10,7 +9,8 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
-from ottla.node_log import get_logger
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk
 from ottla.storage.stray_logs import StrayLog
 

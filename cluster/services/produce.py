@@ -14,8 +14,6 @@ from typing import NamedTuple
 
 import msgspec
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.counters import TrafficCounters
 from ottla.cluster.errors import EarlierBatchFailedError, InvalidRequiredAcksError, ReplicasTimedOutError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -27,7 +25,9 @@ from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.slow_requests import SlowRequestLog
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.records.batch import parse_header
 from ottla.records.buffer import Buffer

@@ -9,9 +9,9 @@ from collections import OrderedDict
 from collections.abc import Coroutine, Mapping
 from typing import Any, TypeVar
 
-from ottla.clock import Clock
 from ottla.cluster.event_loop.busy_timer import BusyTimer
 from ottla.cluster.security.caller import Caller
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import (
     CONSUMER_BYTE_RATE,

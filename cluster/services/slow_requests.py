@@ -12,8 +12,8 @@ from time import perf_counter_ns
 from typing import Protocol
 
 from ottla.cluster.security.caller import Caller
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 from ottla.storage.group_commit import SyncRound
 
 log = get_logger("requests")

@@ -5,7 +5,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT, TlsSettings
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 
 class LoginSettings(TlsSettings, frozen=True, kw_only=True, rename=lambda name: name.replace("_", ".")):

@@ -1,8 +1,7 @@
 """The startup configuration of a node: `NodeConfig`, and how it is loaded.
 
-Later sources override earlier ones: defaults, the file, OTTLA_* environment, --set key=value. Keys are Kafka's own
-where Kafka has the setting. Broker keys (kraft.metadata.config_definitions) may be set in the same places and become
-the node's static configuration.
+Later sources override earlier ones: defaults, the file, OTTLA_* environment, --set key=value. Keys are Kafka's where it
+has the setting. Broker keys (kraft.metadata.config_definitions) in these sources are the node's static configuration.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -12,7 +11,7 @@ from typing import Annotated, Any, NamedTuple, get_args
 import msgspec
 from msgspec import Meta
 
-from ottla.cluster.errors import ConfigurationError, SettingsNotAcceptedError
+from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.tls.tls_settings import SECRET_TEXT
 from ottla.cluster.settings.data_directory import is_translated, refuse_kafka_data
 from ottla.cluster.settings.kafka_spellings import converted_value, resolve_spellings
@@ -24,18 +23,19 @@ from ottla.cluster.settings.masking_rules import parse_masking_rules
 from ottla.cluster.settings.sources import (
     ENVIRONMENT,
     GivenSetting,
+    SettingsNotAcceptedError,
     environment_name,
     from_assignments,
     from_environment,
     from_file,
 )
+from ottla.common.secret import Secret
+from ottla.common.setting_names import intended_key
 from ottla.kraft.metadata.config_definitions import BROKER_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.config_engine import as_text
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.kraft.metadata.kafka_settings import KAFKA_ONLY_KEYS, OTHER_SPELLINGS, is_ignored, refusal_reason
 from ottla.kraft.metadata.records import LATEST_METADATA_LEVEL, MIN_METADATA_LEVEL
-from ottla.secret import Secret
-from ottla.setting_names import intended_key
 
 Port = Annotated[int, Meta(ge=0, le=65535)]
 NODES_FOLDER = "nodes"

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.listener_overrides import PREFIX, override_in_environment
-from ottla.properties import parse_properties
+from ottla.common.properties import parse_properties
 
 ENVIRONMENT_PREFIX = "OTTLA_"
 ENVIRONMENT = "the environment"
@@ -20,6 +20,14 @@ _SERVICE_LINK = re.compile(
     r"|\w+_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_PROTO|_PORT|_ADDR)?)=.*"
 )
 """Matches NAME=value of the variables that Kubernetes derives from the names of services."""
+
+
+class SettingsNotAcceptedError(ConfigurationError):
+    """Lists the problems of several settings. It reaches only the operator, so no problem is left out."""
+
+    def __str__(self) -> str:
+        """Return one line for each argument."""
+        return "\n  ".join([f"{len(self.args)} settings are not accepted:", *self.args])
 
 
 class GivenSetting(NamedTuple):

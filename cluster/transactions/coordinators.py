@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Protocol, TypeVar
 from weakref import WeakValueDictionary
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import (
     CoordinatorError,
     CoordinatorLoadInProgressError,
@@ -23,9 +22,10 @@ from ottla.cluster.settings.dynamic_config import DynamicConfig
 from ottla.cluster.transactions.coordinator import IDS_PER_STEP, TransactionCoordinator
 from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
 from ottla.cluster.transactions.requests import ExpireIds
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
-from ottla.node_log import get_logger
 from ottla.storage.producers.errors import ConcurrentTransactionsError
 
 log = get_logger("transactions")

@@ -9,7 +9,7 @@ from enum import IntEnum
 from typing import ClassVar, NamedTuple
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
-from ottla.formats import unknown_format
+from ottla.common.formats import unknown_format
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.codec import decode, encode

@@ -13,9 +13,9 @@ from typing import Annotated, Any, Literal, get_args, get_origin, get_type_hints
 import msgspec
 from msgspec import Meta, Struct
 
+from ottla.common.setting_names import intended_key
 from ottla.kraft.metadata.errors import InvalidConfigError
 from ottla.object_store.urls import normalized_url
-from ottla.setting_names import intended_key
 
 INT64_MIN = -(2**63)
 INT64_MAX = 2**63 - 1

@@ -12,7 +12,7 @@ from uuid import UUID
 
 from msgspec import Struct
 
-from ottla.hosts import Hosts
+from ottla.common.hosts import Hosts
 from ottla.kraft.metadata.acls import Acls, each_acl
 from ottla.kraft.metadata.records import (
     CLUSTER,

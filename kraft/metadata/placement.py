@@ -13,7 +13,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
 
-from ottla.hosts import NO_HOSTS, Host, Hosts
+from ottla.common.hosts import NO_HOSTS, Host, Hosts
 
 
 class UsableBroker(Struct, frozen=True):

@@ -14,11 +14,11 @@ from uuid import UUID
 import msgspec
 from msgspec import Struct
 
+from ottla.common.secret import HIDDEN
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
-from ottla.secret import HIDDEN
 
 MIN_METADATA_LEVEL = 1
 SECURITY_LEVEL = 2

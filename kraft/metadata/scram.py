@@ -10,7 +10,7 @@ from enum import IntEnum
 
 from msgspec import Struct
 
-from ottla.secret import HIDDEN
+from ottla.common.secret import HIDDEN
 
 ITERATIONS_MIN, ITERATIONS_MAX = 4096, 16384
 

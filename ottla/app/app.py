@@ -28,13 +28,13 @@ from ottla.app.subscriptions import HandlerSubscription, check_reachable, subscr
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
-from ottla.durations import Duration, seconds
+from ottla.common.durations import Duration, seconds
+from ottla.common.stop_signals import on_stop_signal
 from ottla.payloads.decoding import Decoder
 from ottla.payloads.encoding import Encoder
 from ottla.payloads.schemas import Schemas
 from ottla.records.record import Header
 from ottla.retries.outbox_ages import outbox_ages
-from ottla.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     # SQLAlchemy is optional.

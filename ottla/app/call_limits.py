@@ -7,7 +7,7 @@ from collections.abc import Hashable
 from typing import NamedTuple
 
 from ottla.app.handlers.errors import check_option
-from ottla.durations import milliseconds
+from ottla.common.durations import milliseconds
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.ports import DueClock
 

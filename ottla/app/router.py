@@ -17,7 +17,7 @@ from ottla.app.replies import reply_pattern
 from ottla.app.scheduled_function import scheduled
 from ottla.app.schedules.schedule import Cron, Interval, Schedule
 from ottla.app.subscriptions import Filter, HandlerSettings, HandlerSubscription, check_subscriptions, with_retry_topics
-from ottla.durations import Duration, seconds
+from ottla.common.durations import Duration, seconds
 from ottla.payloads.schemas import Schemas
 from ottla.retries.core.policy import Retry
 from ottla.retries.core.retry_topics import RetryTopics

@@ -19,7 +19,7 @@ from ottla.client.errors import BrokerError
 from ottla.client.record_limits import LIMIT_RAISED_TO
 from ottla.client.records import TopicPartition
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.errors import ErrorCode
 from ottla.retries.core.key_scheduler import NEVER_MS
 from ottla.retries.ports import NewRecord

@@ -8,8 +8,8 @@ from ottla.app.ports import ClusterPort
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.records import checked_headers_size
 from ottla.client.tracing.context import tracing
-from ottla.clock import wall_ms
-from ottla.durations import Duration
+from ottla.common.clock import wall_ms
+from ottla.common.durations import Duration
 from ottla.payloads.encoding import Encoder, Plain, encode, is_lazy_text
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header

@@ -16,7 +16,7 @@ from ottla.app.subscriptions import HandlerSubscription, subscribed_topics, subs
 from ottla.app.value_publisher import ValuePublisher
 from ottla.client.errors import BrokerError
 from ottla.client.records import TopicPartition
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.retries import topic_names
 from ottla.retries.outage import Outage, is_outage, through_outages

@@ -33,8 +33,8 @@ from ottla.certificates.key_material import (
 from ottla.certificates.peer_names import CLUSTER_NAME, PeerName
 from ottla.certificates.pem_sources import PemText
 from ottla.certificates.secret_files import OWNER_ONLY, PUBLIC, replace_file
-from ottla.node_ids import host_node_ids
-from ottla.secret import Secret
+from ottla.common.node_ids import host_node_ids
+from ottla.common.secret import Secret
 
 DAYS = 365
 CA_DAYS = 3650

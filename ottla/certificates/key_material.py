@@ -16,7 +16,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from ottla.certificates.errors import CertificateError
 from ottla.certificates.pem_sources import KEY_PASSWORD, PemText, PemTexts
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 PrivateKey = rsa.RSAPrivateKey | ec.EllipticCurvePrivateKey
 RSA_BITS_MIN = 2048

@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from ottla.node_ids import NODES_PER_HOST_MAX, host_node_ids
+from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
 
 CLUSTER_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")
 _NAME = re.compile(rf"node-(0|[1-9][0-9]{{0,9}})\.({CLUSTER_NAME.pattern})\.ottla\.internal")

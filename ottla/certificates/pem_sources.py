@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ottla.certificates.errors import CertificateError
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 KEY_SOURCES = ("ssl.keystore.location", "ssl.key.location", "ssl.keystore.key")
 CHAIN_SOURCES = ("ssl.keystore.location", "ssl.certificate.location", "ssl.keystore.certificate.chain")

@@ -5,7 +5,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from ottla.fsync import sync_file
+from ottla.common.fsync import sync_file
 
 OWNER_ONLY, PUBLIC = 0o600, 0o644
 

@@ -9,7 +9,7 @@ from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.ports import ChaosTarget, PartitionLayout, SharedTarget
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
 
 PARTITIONS_EVERY_S = 0.05

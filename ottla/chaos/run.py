@@ -23,7 +23,7 @@ from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
 from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.workload import TransactionClients
 from ottla.client.errors import ClientError
-from ottla.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
 

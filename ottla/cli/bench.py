@@ -12,7 +12,7 @@ import typer
 from ottla.cli import common
 from ottla.cli.records import Codec
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 app = typer.Typer(
     no_args_is_help=True,

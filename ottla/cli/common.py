@@ -252,7 +252,7 @@ def parse_assignments(option: str, assignments: Sequence[str]) -> dict[str, str]
 
 def duration_s(text: str) -> float:
     """Parse a duration such as "30s", "500ms", "2m" or "1h"; a plain number means seconds. Raises BadParameter."""
-    from ottla.durations import DurationError, seconds
+    from ottla.common.durations import DurationError, seconds
 
     try:
         return seconds(f"{text}s" if text[-1:].isdigit() else text, "duration")

@@ -8,7 +8,7 @@ import typer
 
 from ottla.cli import common
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 
 def demo(

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from ottla.cli import common
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.local.cluster import LocalCluster

@@ -12,7 +12,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.terminal import echo
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.kraft.recovery import Survivor

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 
 def server(

@@ -16,7 +16,7 @@ from ottla.cluster.settings.data_directory import is_translated
 from ottla.cluster.settings.endpoints import listeners, parse_voters
 from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import load
-from ottla.console.forwarding import ForwardingChannels, PeerConnections
+from ottla.console_worker.forwarding import ForwardingChannels, PeerConnections
 
 
 class _PeerChannels:

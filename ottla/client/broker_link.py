@@ -10,7 +10,7 @@ import grpc.aio
 
 from ottla.client.batches import Batch, PartitionQueue
 from ottla.client.errors import NoBrokerError, plain_reason
-from ottla.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.records.compression import Compression
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc

@@ -13,7 +13,7 @@ from ottla.client.errors import OtherClusterError
 from ottla.client.forks import process
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.secured_channel import SecuredChannel
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 
 MAX_MESSAGE_BYTES = 64 << 20
 CHANNEL_OPTIONS = [

@@ -10,7 +10,7 @@ import grpc.aio
 
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, plain_reason
-from ottla.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2, groups_pb2_grpc
 from ottla.v1 import groups_pb2 as pb

@@ -36,8 +36,8 @@ from ottla.client.transactions.coordinator_client import TransactionCoordinatorC
 from ottla.client.transactions.manager import TransactionManager
 from ottla.client.transactions.transaction import GroupConsumer, Transaction, outside_transaction
 from ottla.client.unreported_failures import UnreportedFailures
-from ottla.clock import wall_ms
-from ottla.durations import Duration
+from ottla.common.clock import wall_ms
+from ottla.common.durations import Duration
 from ottla.records.batch import HEADER_BYTES
 from ottla.records.compression import Compression
 from ottla.records.key_partition import partition_for_key

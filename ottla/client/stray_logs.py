@@ -10,7 +10,7 @@ from ottla.client.errors import BrokerError, ClientError
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.repair import describe_log_dirs
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import NO_TIMESTAMP, iter_headers
 from ottla.records.placeholders import decode_with_placeholders

@@ -8,10 +8,10 @@ from typing import Any, Protocol, overload
 from sqlalchemy import Connection, delete, select, tuple_
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession
 
+from ottla.common.durations import Duration, milliseconds
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Asynchronous, Blocking, present
 from ottla.database.tables import add_new, inbox
-from ottla.durations import Duration, milliseconds
 
 PURGE_EVERY = 100
 """Old rows are deleted once per this many messages."""

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 import grpc
 from sqlalchemy.exc import SQLAlchemyError
 
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import OttlaError
 from ottla.retries.outage import SAID_EVERY_S, Outage
 

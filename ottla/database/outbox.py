@@ -17,11 +17,11 @@ from sqlalchemy.orm import registry
 from ottla.client.records import checked_headers_size
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
+from ottla.common.durations import Duration
 from ottla.database import tables
 from ottla.database.database import Database
 from ottla.database.errors import DatabaseError
 from ottla.database.sessions import Blocking
-from ottla.durations import Duration
 from ottla.payloads.encoding import encode, encode_key
 from ottla.records.record import Header
 from ottla.retries.core.expiry import expiry_header

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from ottla.client.producer import Producer
 from ottla.client.security.client_config import BootstrapOrConfig
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.database import lease
 from ottla.database.database import Database
 from ottla.database.outage import AWAY, repeat_until_cancelled

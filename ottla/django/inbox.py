@@ -6,9 +6,9 @@ from itertools import count
 from django.db import DEFAULT_DB_ALIAS, IntegrityError, transaction
 from django.db.models.functions import Now
 
+from ottla.common.durations import Duration, milliseconds
 from ottla.database.inbox import MAX_ROWS_PER_PURGE, PURGE_EVERY, Received
 from ottla.django.transactions import rows_in_transaction
-from ottla.durations import Duration, milliseconds
 
 
 class Inbox:

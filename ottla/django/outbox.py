@@ -13,11 +13,11 @@ from sqlalchemy.exc import OperationalError
 
 from ottla import database
 from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.common.durations import Duration
 from ottla.database import tables
 from ottla.database.errors import DatabaseError
 from ottla.database.outbox import check_name, record_columns
 from ottla.django.transactions import SETUP, rows_in_transaction
-from ottla.durations import Duration
 from ottla.records.record import Header
 
 

@@ -7,6 +7,7 @@ from tempfile import TemporaryDirectory
 from types import TracebackType
 
 from ottla.client.security.client_config import embedded_addresses
+from ottla.common.platforms import can_run_nodes, require_node_support
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.lab.clients import Clients
@@ -14,7 +15,6 @@ from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.lab.users import ClusterUsers
-from ottla.platforms import can_run_nodes, require_node_support
 
 # Test modules import this class, and must be collected on Windows, too.
 if can_run_nodes():

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple, NoReturn
 import structlog
 from structlog.typing import EventDict, FilteringBoundLogger
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 
 LINES_MAX = 10_000
 

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
+from ottla.common.node_log import JOURNAL
 from ottla.embedded.errors import EmbeddedError
 from ottla.embedded.journal import Journal
 from ottla.embedded.machine import EmbeddedPlatform
 from ottla.lab.pausable_loop import NODE
-from ottla.node_log import JOURNAL
 
 
 class Address(NamedTuple):

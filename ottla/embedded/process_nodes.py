@@ -14,7 +14,7 @@ import grpc.aio
 import msgspec
 
 from ottla.client.records import TopicPartition
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 from ottla.embedded.journal import Journal, LogLine, format_event
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK

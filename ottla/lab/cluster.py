@@ -14,8 +14,8 @@ import msgspec
 from ottla.client.errors import BrokerError
 from ottla.client.json_records import JsonRecord, decode, encode
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.clock import real_time
-from ottla.durations import Duration, seconds
+from ottla.common.clock import real_time
+from ottla.common.durations import Duration, seconds
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.active_fault import ActiveFault, F
 from ottla.lab.faults import Cut, FullDisk, Intercept, Isolate, Kill, Pause, PowerCut, Slow

@@ -14,8 +14,8 @@ from contextvars import Context, copy_context
 from heapq import heapify, heappop, heappush
 from typing import Any, TypeVar
 
-from ottla.clock import IS_SIMULATED
-from ottla.interleaving import INTERLEAVING, Interleaving
+from ottla.common.clock import IS_SIMULATED
+from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.lab.pausable_loop import PausableCallbacks
 
 T = TypeVar("T")

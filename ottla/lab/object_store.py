@@ -8,11 +8,11 @@ from contextlib import contextmanager
 from contextvars import Context
 from typing import TypeVar
 
-from ottla.clock import wall_ms
 from ottla.cluster.object_storage.backups import garbage_collection, restore_points
 from ottla.cluster.object_storage.chains import chain_store, object_format
 from ottla.cluster.object_storage.keys import ObjectName
 from ottla.cluster.object_storage.leaders import uploads
+from ottla.common.clock import wall_ms
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 
 T = TypeVar("T")

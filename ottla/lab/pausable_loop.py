@@ -12,7 +12,7 @@ from collections import deque
 from contextvars import ContextVar
 from typing import Any
 
-from ottla.clock import RealTimeLoop
+from ottla.common.clock import RealTimeLoop
 
 NODE: ContextVar[int] = ContextVar("ottla_node")
 """The id of the node that a task belongs to."""

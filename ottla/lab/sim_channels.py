@@ -16,7 +16,7 @@ import grpc.aio
 
 from ottla.client.kafka.connection import BrokerConnection
 from ottla.cluster.peers.network import PeerGoneError
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.lab.sim_cluster import SimCluster, SimNode
 from ottla.lab.sim_kafka import SimSocket
 from ottla.lab.sim_services import CallEnd, SimCall

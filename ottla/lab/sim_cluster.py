@@ -5,8 +5,6 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any, cast
 
-from ottla.callbacks import Callbacks
-from ottla.clock import wall_ms
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
 from ottla.cluster.node.broker import Broker, BrokerEnvironment
@@ -14,7 +12,9 @@ from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.interleaving import INTERLEAVING, Interleaving
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import wall_ms
+from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.lab.disk import SimDisk
 from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of

@@ -11,11 +11,11 @@ from ottla.client.channels import BROKERS, brokers, call_timeout_s
 from ottla.client.security.acl_roles import CLUSTER_NAME, GROUP, TOPIC, allowing_acls, handler_acls
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.user_login import UserLogin
+from ottla.common.secret import Secret
 from ottla.errors import OttlaError
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.nodes import Nodes
 from ottla.lab.waiting import TimedOutError
-from ottla.secret import Secret
 from ottla.v1 import admin_pb2 as pb
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 from ottla.errors import ErrorCode, OttlaError
 
 FIRST_PAUSE_S, LAST_PAUSE_S = 0.002, 0.05

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from ottla.certificates.secret_files import write_private
 from ottla.client.security.user_login import UserLogin
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 ADMIN = "admin"
 

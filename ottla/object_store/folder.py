@@ -13,7 +13,7 @@ from pathlib import Path
 from threading import Thread
 from typing import TypeVar
 
-from ottla.fsync import sync_file, sync_folder
+from ottla.common.fsync import sync_file, sync_folder
 from ottla.object_store.limits import PAGE_OBJECTS, checked_key, request_timeout_s
 from ottla.object_store.store import MissingObjectError, ObjectStore, ObjectStoreError, StoredObject
 

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Awaitable, Hashable, Sequence
 from typing import NamedTuple
 
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
 from ottla.retries.buffered_records import BufferedRecords

@@ -6,7 +6,7 @@ from collections.abc import Awaitable, Callable
 
 import grpc
 
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode, OttlaError
 
 log = logging.getLogger("ottla")

@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol
 
-from ottla.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.errors import OttlaError
 from ottla.records.record import Record
 from ottla.retries.dead_letter_topic import DeadLetterTopic, SourcePartition

@@ -6,7 +6,7 @@ from typing import Any, Self, TypeVar
 
 from ottla.app.app import App
 from ottla.client.records import ConsumerRecord
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.testing.memory_cluster import MemoryCluster
 from ottla.testing.running_apps import running_apps
 

@@ -5,9 +5,9 @@ import unittest
 from functools import cache
 from typing import ClassVar
 
+from ottla.common.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.embedded.cluster import Embedded
 from ottla.lab.cluster import Cluster
-from ottla.platforms import NODES_NEED_UNIX, can_run_nodes
 
 
 class OttlaTestCase(unittest.TestCase):

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
 
+from ottla.common.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.embedded.journal import Journal
 from ottla.errors import OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.outside.cluster import ExternalCluster
-from ottla.platforms import NODES_NEED_UNIX, can_run_nodes
 from ottla.testing.report import Report
 
 if TYPE_CHECKING:

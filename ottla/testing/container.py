@@ -3,7 +3,7 @@
 import time
 from typing import Any, Self
 
-from ottla.durations import Duration, seconds
+from ottla.common.durations import Duration, seconds
 from ottla.lab.waiting import TimedOutError
 
 try:

@@ -10,9 +10,9 @@ from typing import Any
 from ottla.app.app import App
 from ottla.app.serving import AppRunner
 from ottla.client.channels import BROKERS, process_channels
-from ottla.clock import RealTimeLoop, real_time
+from ottla.common.clock import RealTimeLoop, real_time
+from ottla.common.durations import Duration, milliseconds
 from ottla.dead_letters.open_dead_letters import OpenDeadLetters
-from ottla.durations import Duration, milliseconds
 from ottla.errors import OttlaError
 from ottla.lab.loop_thread import LoopThread
 from ottla.lab.waiting import TimedOutError

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.records.batch import NO_SEQUENCE, TRANSACTIONAL_BIT, BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.records.transactions import Marker

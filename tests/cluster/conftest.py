@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.peers import grpc_network, node_network, tcp_streams, tls_detection
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @pytest.fixture

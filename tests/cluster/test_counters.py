@@ -1,7 +1,7 @@
 """Counters count the right events only."""
 
 from ottla.cluster.counters import IsrChanges, TrafficCounters
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
 
 
 def test_nonexistent_topics_create_no_counters() -> None:

@@ -17,7 +17,7 @@ from ottla.wire.messages.find_coordinator import FindCoordinatorRequest
 from ottla.wire.messages.list_offsets import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseTopic
 from ottla.wire.schema import Request
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 T = TypeVar("T")
 LENGTH = struct.Struct(">i")

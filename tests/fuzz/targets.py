@@ -36,7 +36,7 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.send_budget import SendBudget
-from ottla.formats import UnknownFormatError
+from ottla.common.formats import UnknownFormatError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
@@ -45,10 +45,10 @@ from ottla.wire.frames import FrameAssembler
 from ottla.wire.headers import RequestHeader
 from ottla.wire.produce import decode_produce
 from ottla.wire.schema import Request, Response
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.served import Served
 from tests.ottla.wire.samples import kio_entity, messages, sample
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 Target = Callable[[bytes], None]
 FRAME_BYTES = 4096

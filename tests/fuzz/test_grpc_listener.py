@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from tests.fuzz.grpc_listener.calls import METHODS, call_of
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 INPUTS = 6_000
 HELD_MS = 500

@@ -17,7 +17,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.local.processes import has_ended
 from tests.integration.node_logs import COMPLAINTS
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 OTTLA = sys.executable, "-m", "ottla"
 

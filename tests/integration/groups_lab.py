@@ -16,7 +16,7 @@ from ottla import Admin, BrokerError, Consumer, ConsumerRecord, ErrorCode, Produ
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SETTINGS = {"group.initial.rebalance.delay.ms": "0", "group.min.session.timeout.ms": "500"}
 MEMBER: dict[str, Any] = {"session_timeout_ms": 20_000, "heartbeat_interval_ms": 200, "metadata_max_age_ms": 500}

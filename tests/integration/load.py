@@ -10,7 +10,7 @@ from ottla.chaos.clients.ports import ClientSetup
 from ottla.chaos.clients.recorded import ClientProgress, RecordedConsumer, RecordedProducer
 from ottla.chaos.history import FinalRead, History
 from ottla.chaos.recorder import HistoryRecorder
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class Load:

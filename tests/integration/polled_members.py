@@ -6,7 +6,7 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer
 
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 PARTITIONS = 6
 FAST = {

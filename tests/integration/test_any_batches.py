@@ -25,7 +25,7 @@ import ottla
 from ottla.cli.main.program import app as program
 from ottla.client.claim_checks.claim_check import has_claim_check
 from ottla.client.stray_logs import StrayLogCopy, restore_stray_logs
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.dead_letters.errors import DeadLetterNotFoundError
 from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
@@ -39,9 +39,9 @@ from ottla.v1 import admin_pb2, log_pb2, log_pb2_grpc, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
 from tests.integration.messaging.grpc_consumer import Stream
 from tests.integration.node_logs import COMPLAINTS
-from tests.seeds import scaled
 from tests.storage.any_batches import BATCHES, KNOWN_CASES, MAX, RawBatch
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.seeds import scaled
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 FETCH_BYTES = 2 << 20
 SETTINGS = {**LONG_LEASE, "offsets.topic.num.partitions": "1", "group.initial.rebalance.delay.ms": "0"}

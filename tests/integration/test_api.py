@@ -19,7 +19,7 @@ from ottla.v1 import admin_pb2, admin_pb2_grpc, common_pb2
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc as log_grpc
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 Story = Callable[[Any, Any], Awaitable[None]]
 Play = Callable[[Story], None]

@@ -19,7 +19,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2, log_pb2
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -11,7 +11,7 @@ import pytest
 from ottla import Admin
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import Member, filled, quick_cluster, until
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -36,7 +36,7 @@ asyncio.run(main())
 OVER_KAFKA = f"""
 import sys
 import confluent_kafka
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 consumer = confluent_kafka.Consumer({{
     "bootstrap.servers": sys.argv[1], "group.id": sys.argv[2], "session.timeout.ms": {SESSION_S * 1000},
     "heartbeat.interval.ms": 500, "max.poll.interval.ms": 600_000, "auto.offset.reset": "earliest",

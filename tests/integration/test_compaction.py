@@ -13,7 +13,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.load import full_isr, leader
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

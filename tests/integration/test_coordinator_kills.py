@@ -18,7 +18,7 @@ from ottla.chaos.targets.hooks import local_target
 from ottla.client.errors import ClientError
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import KafkaPythonMember, quick_cluster, until
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

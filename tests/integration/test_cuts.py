@@ -16,7 +16,7 @@ from ottla.v1.admin_pb2 import GetMetadataRequest
 from ottla.v1.admin_pb2_grpc import AdminServiceStub
 from tests.integration.load import Load, full_isr, leader
 from tests.integration.own_network import in_own_network, network
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 if TYPE_CHECKING:
     from ottla.v1.admin_pb2_grpc import AdminServiceAsyncStub

@@ -14,7 +14,7 @@ from ottla.client.batches import Delivery
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from tests.integration.load import full_isr, leader
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @asynccontextmanager

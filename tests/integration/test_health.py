@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

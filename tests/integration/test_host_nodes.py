@@ -18,8 +18,8 @@ from ottla import Admin, sync
 from ottla.cluster.host.supervision import PAUSES_S
 from tests.integration.forked_hosts import OTTLA, ForkedHosts, until
 from tests.integration.load import Load, full_isr, leader
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

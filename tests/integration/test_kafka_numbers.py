@@ -20,7 +20,7 @@ from ottla.wire.schema import Field, KafkaMessage, Request
 from tests.integration.node_logs import assert_quiet
 from tests.ottla.wire.samples import messages
 from tests.storage.batches import batch
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.level("nightly")
 

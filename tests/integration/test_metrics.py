@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -20,7 +20,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
 from tests.integration.load import Load
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("prometheus"), pytest.mark.timeout(900)]
 

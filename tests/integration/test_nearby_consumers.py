@@ -15,7 +15,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

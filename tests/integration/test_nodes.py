@@ -26,7 +26,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.target import ClosedError, Target
 from tests.integration.conftest import running
 from tests.integration.load import full_isr
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def _server(*words: str, env: dict[str, str] | None = None) -> "subprocess.CompletedProcess[str]":

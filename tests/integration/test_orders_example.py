@@ -17,9 +17,9 @@ from pathlib import Path
 import pytest
 
 from ottla.local.cluster import LocalCluster
-from tests.seeds import scaled
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.seeds import scaled
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

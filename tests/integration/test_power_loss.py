@@ -22,7 +22,7 @@ from ottla.local.ports import free_base_port
 from tests.integration.load import Load, full_isr, leader
 from tests.integration.node_logs import assert_quiet
 from tests.integration.power import lossy_file_systems
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("loop-devices")]
 

@@ -10,8 +10,8 @@ import pytest
 
 from ottla import sync
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -12,7 +12,7 @@ from ottla.local.cluster import LocalCluster
 from tests.compat.operator_scenarios import quota
 from tests.compat.target import Target
 from tests.integration.conftest import running
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

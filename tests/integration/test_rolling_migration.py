@@ -13,7 +13,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from tests.integration.conftest import running
 from tests.integration.polled_members import FAST, PARTITIONS, Members, produce
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -13,7 +13,7 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from tests.integration.conftest import running
 from tests.integration.groups_lab import until
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 

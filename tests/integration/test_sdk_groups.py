@@ -25,7 +25,7 @@ from tests.integration.groups_lab import (
     twice,
     until,
 )
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ from ottla.kraft.raft.messages import AppendEntries, TimeoutNow
 from ottla.kraft.raft.ready import Role
 from ottla.lab.loop import simulate
 from tests.kraft.driver_cluster import Cluster
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 
 def test_a_proposal_completes_when_the_leader_has_applied_it() -> None:

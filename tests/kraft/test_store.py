@@ -16,7 +16,7 @@ from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnreadableFileError
 from tests.kraft.raft.bench import entries_of, snapshot_of
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 
 def _persist(

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 
-from ottla.callbacks import Callbacks
-from ottla.histogram import Durations
+from ottla.common.callbacks import Callbacks
+from ottla.common.histogram import Durations
 from ottla.kraft.health_watch import HealthWatch
 from ottla.kraft.metadata.controller import Controller
 from ottla.kraft.metadata.image import MetadataImage
@@ -16,7 +16,7 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.lab.loop import simulate
-from tests.clocks import SetClock
+from tests.support.clocks import SetClock
 
 
 class Leases(BrokerLeases):

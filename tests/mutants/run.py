@@ -28,7 +28,7 @@ from rich.table import Table
 
 from tests.mutants.seeds import FailingSeed, first_failing_seed, known_seeds, record_seed
 from tests.mutants.table import Mutant, compatible_groups, load
-from tests.tracked import ROOT, copy_tracked
+from tests.support.tracked import ROOT, copy_tracked
 
 # Timeouts: for a condition within a test, for one test, and for all tests of a mutant.
 LIMIT_S = 20

@@ -1,7 +1,7 @@
 """The package's public names, as a prompt shows them."""
 
 import ottla
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 
 def test_the_public_names_are_there_and_no_others() -> None:

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.timeouts import LIMIT_S
-from tests.tracked import copy_tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import copy_tracked
 
 BUILD = """
 import sys

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT, tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT, tracked
 
 THEIRS = ("storage.py", "wire.py", "cluster/__init__.py", "kraft/__init__.py")
 PROGRAM = """

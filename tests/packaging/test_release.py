@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ottla import __version__
-from tests.tracked import copy_tracked
+from tests.support.tracked import copy_tracked
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -16,7 +16,7 @@ NAME = f"ottla-{__version__}"
 PACKAGES = {f"{NAME}-py3-none-any.whl", f"{NAME}.tar.gz", "constraints.txt"}
 TRIMMED_LIBRARIES = """
 import zstandard
-from ottla.console.messages.cel_filter import CelFilter
+from ottla.console_worker.messages.cel_filter import CelFilter
 print(zstandard.decompress(zstandard.compress(b"zstd")), CelFilter("key.matches('^eu')").is_true_for({"key": "eu-1"}))
 """
 

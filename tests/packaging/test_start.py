@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 NODE = "ottla.cluster.node.node"
 SDK = "ottla.sync"

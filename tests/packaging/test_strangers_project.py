@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.needs import skip_without
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

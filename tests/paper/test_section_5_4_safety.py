@@ -6,7 +6,7 @@ from ottla.kraft.raft.messages import AppendEntries, EntryKind
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import Bench, entries_of
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import scaled, seeds
+from tests.support.seeds import scaled, seeds
 
 
 @pytest.mark.parametrize(

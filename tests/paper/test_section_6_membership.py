@@ -8,7 +8,7 @@ from ottla.kraft.raft.messages import AppendEntries, Entry, EntryKind, TimeoutNo
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, members, only
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 ADD_4 = MembershipChange(ChangeKind.ADD_LEARNER, 4, "node4:1")
 PROMOTE_4 = MembershipChange(ChangeKind.PROMOTE, 4)

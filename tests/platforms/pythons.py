@@ -13,8 +13,8 @@ from typing import NamedTuple
 from packaging.requirements import Requirement
 
 from tests.needs import WINDOWS_PYTHON
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT, copy_tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT, copy_tracked
 
 EXTRAS = ("reload", "testing")
 

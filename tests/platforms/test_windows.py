@@ -11,10 +11,10 @@ from typing import IO
 
 import pytest
 
+from ottla.common.platforms import NODES_NEED_UNIX
 from ottla.lab.cluster import Cluster
-from ottla.platforms import NODES_NEED_UNIX
 from tests.platforms.pythons import Python, imitation_of, install_for_wine
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 UNDER_WINE = [pytest.mark.level("nightly"), pytest.mark.needs("wine")]
 only_wine = pytest.mark.parametrize("windows", [pytest.param("wine", marks=UNDER_WINE)], indirect=True)
@@ -79,7 +79,7 @@ CLIENT_CERTIFICATE = """
 import pathlib, ssl, time
 from ottla.certificates.key_material import KeyMaterial
 from ottla.certificates.pem_sources import PemText, PemTexts
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 pem = PemText("ann", pathlib.Path("ottla-certs/client-ann.pem").read_bytes())
 KeyMaterial(PemTexts(pem, pem, None, Secret()), time.time()).load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))

@@ -18,8 +18,8 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches
-from tests.callers import ANYBODY
 from tests.integration.load import Load
+from tests.support.callers import ANYBODY
 
 TOPIC = "t"
 CREATE_LIMIT_S = 300.0

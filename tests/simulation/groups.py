@@ -24,10 +24,10 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tests.callers import ANYBODY
 from tests.cluster.groups.classic.consumers import SUBSCRIPTION, Consumer, Request
 from tests.cluster.groups.classic.watch import Watch
 from tests.simulation.brokers import TOPIC, call
+from tests.support.callers import ANYBODY
 
 SESSION_MS = 6_000
 READERS = "readers"

@@ -10,8 +10,8 @@ from ottla.kraft.metadata.replies import ConfigsAltered
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
+from tests.support.callers import ANYBODY
 
 
 def batch(value: bytes) -> bytes:

@@ -16,9 +16,9 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import ControllerRequest, CreateTopics, DeleteTopics, NewTopic
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, call, equal_logs, leader_of
 from tests.simulation.chaos import ChaosCluster
+from tests.support.callers import ANYBODY
 
 
 @dataclass

@@ -12,8 +12,8 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.subscriptions import FetchSubscriptions, PartitionUpdate
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, leader_of
+from tests.support.callers import ANYBODY
 
 MAX_BYTES = 4096
 QUIET_S = 0.5

@@ -8,8 +8,8 @@ from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
+from tests.support.seeds import seeds
 
 PARTITIONS = 4
 RECORDS = 60

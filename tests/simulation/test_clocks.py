@@ -12,11 +12,11 @@ from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.groups import commit, create_offsets_topic, positions, serving
 from tests.simulation.object_storage.backed_up import numbered
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.support.callers import ANYBODY
 
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS

@@ -8,9 +8,9 @@ from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceSe
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_of
 from tests.simulation.groups import commit, create_offsets_topic, serving
+from tests.support.callers import ANYBODY
 
 
 async def write(cluster: SimCluster, partition: int, records: int) -> Broker:

@@ -18,13 +18,13 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, connect_clients
 from tests.simulation.object_storage.backed_up import LIMIT_S
 from tests.simulation.one_partition import start
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.storage.batches import batch, batches_of, values_of
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 NODES = (1, 2, 3)
 SMALL = {"segment.bytes": "400"}

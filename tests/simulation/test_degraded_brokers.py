@@ -25,8 +25,8 @@ from ottla.v1 import admin_pb2 as pb
 from ottla.v1.log_pb2 import Record
 from ottla.v1.messaging_pb2 import PublishRequest
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
+from tests.support.callers import ANYBODY
 
 FAST_SYNC_S = (0.0005, 0.004)
 FAST_ACK_S = 0.1

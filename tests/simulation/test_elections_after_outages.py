@@ -12,11 +12,11 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.storage import log_checkpoint
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.simulation.object_storage.backed_up import LIMIT_S, numbered
 from tests.simulation.one_partition import batch
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
+from tests.support.callers import ANYBODY
 
 RECORDS = range(20)
 

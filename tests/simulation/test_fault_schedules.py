@@ -13,10 +13,10 @@ from ottla.errors import OttlaError
 from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.chaos import run_scenario, scheduled
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
+from tests.support.callers import ANYBODY
 
 SEEDS = range(3)
 # More entries than the quorum keeps behind a snapshot for lagging nodes (RaftConfig.trailing_entries).

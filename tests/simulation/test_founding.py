@@ -14,10 +14,10 @@ from ottla.kraft.raft.ready import LeadershipFact, Role
 from ottla.kraft.store import RaftStore
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, create_topic, equal_logs, sdk_load, until_in_sync
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 Work = Callable[[SimCluster], Awaitable[None]]
 

@@ -12,10 +12,10 @@ from ottla.errors import OttlaError
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.storage.errors import DiskFullError
-from tests.callers import ANYBODY
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, leader_id
 from tests.simulation.one_partition import leading, new_isr, produce, retain
+from tests.support.callers import ANYBODY
 
 
 async def start(seed: int, **settings: int) -> SimCluster:

@@ -8,10 +8,10 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.seeds import seeds
 from tests.simulation.brokers import create_topic
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import Groups, commit, create_offsets_topic, keep_committing, positions, serving
+from tests.support.seeds import seeds
 
 PARTITIONS = 3
 # The group waits for a dead member's session timeout, then for the other members until the rebalance timeout.

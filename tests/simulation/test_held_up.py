@@ -14,7 +14,7 @@ from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.lab.loop import SimLoop, simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 SESSION_MS = 1300
 

@@ -17,8 +17,8 @@ from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.records import HOSTS_LEVEL
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
+from tests.support.seeds import seeds
 
 VOTERS, PARTITIONS, LIMIT_S = (1, 2, 3), 6, 60.0
 

@@ -4,8 +4,8 @@ import asyncio
 import random
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cpu_threads import run_in_cpu_thread
-from ottla.interleaving import INTERLEAVING, Interleaving
+from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.interleaving import INTERLEAVING, Interleaving
 from ottla.lab.loop import simulate
 
 

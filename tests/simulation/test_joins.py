@@ -19,9 +19,9 @@ from ottla.kraft.metadata.requests import (
 from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 BEHIND_S = 0.2
 JOIN_S = 5.0

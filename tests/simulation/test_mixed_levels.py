@@ -6,10 +6,10 @@ from collections import defaultdict
 import msgspec
 import pytest
 
-from ottla import formats
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.peers import network, raft_links
 from ottla.cluster.peers.network import Greeting, check_greeting
+from ottla.common import formats
 from ottla.kraft.metadata import cluster_state, records
 from ottla.kraft.metadata.errors import FeatureUpdateFailedError
 from ottla.kraft.metadata.requests import UpdateMetadataLevel
@@ -17,10 +17,10 @@ from ottla.kraft.raft.messages import AnyMessage, encode
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.storage import checkpoint
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import create_topic
 from tests.simulation.messages.delays import committed, create_delays_topic, publish_with_retries, request
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 OLD, NEW = records.LATEST_METADATA_LEVEL, records.LATEST_METADATA_LEVEL + 1
 BY_LEVEL = (

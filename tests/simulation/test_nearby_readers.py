@@ -13,9 +13,9 @@ from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, Fe
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.storage.errors import OffsetOutOfRangeError
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.chaos import random_faults, run_scenario
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 # The consumer is in the rack of node 2, which follows at least two of the partitions at first.
 WORKLOAD = Workload(partitions=3, rate=30, producers=("kafka",), consumers=("kafka-follower",), groups=())

@@ -8,9 +8,9 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.storage.batches import batch
+from tests.support.callers import ANYBODY
 
 MONTH_MS = 30 * 86_400_000
 RETENTION_S = 60.0

@@ -4,9 +4,9 @@ import pytest
 
 from ottla.chaos.scenario import FaultRule
 from ottla.lab.loop import simulate
-from tests.seeds import seeds
 from tests.simulation.chaos import random_faults, scheduled
 from tests.simulation.recreation import run_recreation
+from tests.support.seeds import seeds
 
 CHUNK = 10
 

@@ -12,9 +12,9 @@ from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, create_topic, equal_logs, leader_id, sdk_load, until_in_sync
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 SEEDS = seeds(6)
 # Enough changes that the absent node needs a snapshot to catch up (RaftConfig.trailing_entries).

@@ -13,9 +13,9 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Acl, Operation, ResourceKind
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster
-from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, call, create_topic
+from tests.support.callers import ANYBODY
 
 SESSION_S = 1.3
 ROUNDS = 6

@@ -15,9 +15,9 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, controller_id
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 HOUR_S, LIMIT_S = 3600.0, 60.0
 

@@ -14,10 +14,10 @@ from ottla.client.errors import ClientError, UnknownOutcomeError
 from ottla.client.producer import Producer
 from ottla.lab.loop import simulate
 from ottla.lab.sim_channels import CLIENT, SimChannels
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, equal_logs, leader_id
 from tests.simulation.one_partition import start
 from tests.simulation.sdk_producers import run_producers
+from tests.support.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(20))

@@ -15,8 +15,6 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, equal_logs, produce_once, until_in_sync
 from tests.simulation.chaos import random_faults, run_scenario
 from tests.simulation.transactions.clients import (
@@ -28,6 +26,8 @@ from tests.simulation.transactions.clients import (
     transaction_cluster,
 )
 from tests.storage.slow_disk import READ_S, record_blocking_reads
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 
 async def produce(cluster: TransactionCluster, partition: int, size: int) -> None:

@@ -20,10 +20,10 @@ from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.batch import parse_header
 from ottla.storage.errors import BatchTooLargeError
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC
 from tests.simulation.one_partition import leading, produce, start
 from tests.storage.batches import values_of
+from tests.support.seeds import seeds
 
 SESSION_S = 1.3
 LAPSED = NotLeaderOrFollowerError("the lease has expired")

@@ -18,9 +18,9 @@ from ottla.kraft.metadata.requests import (
 )
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.storage.batches import batch
+from tests.support.callers import ANYBODY
 
 RATE = 100_000
 SECONDS = 10

@@ -4,8 +4,8 @@ import pytest
 from msgspec.structs import replace
 
 from ottla.lab.loop import simulate
-from tests.seeds import seeds
 from tests.simulation.chaos import NODE_FAULTS, random_faults, run_scenario
+from tests.support.seeds import seeds
 
 CHUNK = 7
 

@@ -13,10 +13,10 @@ from ottla.records.placeholders import decode_with_placeholders, placeholder_rea
 from ottla.records.record import Record, decode_batch, encode_batch
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from tests.seeds import scaled
 from tests.storage.any_batches import BATCHES, KNOWN_CASES, MAX, MIN, RawBatch
 from tests.storage.batches import NOW_MS, batches_of, run
 from tests.storage.test_compaction import compact
+from tests.support.seeds import scaled
 
 
 def records_of(log: PartitionLog) -> list[Record]:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 from ottla.storage import background
 from ottla.storage.work_steps import Steps
 

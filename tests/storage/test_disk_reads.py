@@ -18,11 +18,11 @@ from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import LogDamagedError, OffsetOutOfRangeError
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
-from tests.seeds import seeds
 from tests.storage.batches import NOW_MS
 from tests.storage.slow_disk import READ_S, record_blocking_reads
 from tests.storage.test_transactions import CONFIG, end, write
-from tests.timeouts import LIMIT_S
+from tests.support.seeds import seeds
+from tests.support.timeouts import LIMIT_S
 
 
 async def evicted_log(disk: SimDisk) -> PartitionLog:

@@ -14,7 +14,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Record, decode_batch
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 TOPIC = "oracle"
 RECORDS = [(1_700_000_000_000 + n, b"k%d" % n if n % 3 else None, b"v" * n if n % 4 else None, n) for n in range(200)]

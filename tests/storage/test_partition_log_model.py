@@ -18,8 +18,8 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers.producer_state import ProducerStates
 from ottla.storage.producers.request_ids import id_of
 from ottla.storage.work_steps import run_steps
-from tests.seeds import scaled
 from tests.storage.batches import NOW_MS, batch, batches_of, epochs_in, state_of
+from tests.support.seeds import scaled
 
 Batches = tuple[tuple[int, int, bytes], ...]
 FOLDER = "t-0"

@@ -22,7 +22,7 @@ from ottla.storage.errors import DataDirectoryError
 from ottla.storage.real_disk import RealDisk
 from ottla.storage.work_steps import Steps
 from tests.storage.batches import run
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @pytest.fixture(params=["real", "simulated"])

@@ -21,9 +21,9 @@ from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_repair import Copies
 from ottla.storage.partition_log import PartitionLog
-from tests.seeds import seeds
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
 from tests.storage.test_transactions import batch_of, read_committed
+from tests.support.seeds import seeds
 
 CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=150)
 COMPACTED = msgspec.structs.replace(CONFIG, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)

@@ -18,8 +18,8 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
 from ottla.storage.producers.errors import InvalidTransactionStateError, TransactionCoordinatorFencedError
-from tests.seeds import seeds
 from tests.storage.batches import NOW_MS
+from tests.support.seeds import seeds
 
 CONFIG = LogConfig(segment_bytes=400, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0, delete_retention_ms=5)
 KEYS = (b"a", b"b", b"\0\0\0\0", b"\0\0\0\1")

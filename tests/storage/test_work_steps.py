@@ -9,7 +9,7 @@ from typing import TypeVar
 
 import pytest
 
-from ottla.cpu_threads import CPU_THREADS
+from ottla.common.cpu_threads import CPU_THREADS
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.compression import Compression

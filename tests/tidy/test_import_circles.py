@@ -3,7 +3,7 @@
 import ast
 from collections.abc import Iterator
 
-from tests.tracked import ROOT, written_python
+from tests.support.tracked import ROOT, written_python
 
 PRODUCT = ("cluster", "kraft", "ottla", "storage")
 

@@ -9,7 +9,7 @@ import pytest
 from ottla.chaos.scenario_files import BUILT_IN
 from tests.mutants.seeds import known_seeds
 from tests.mutants.table import Mutant, load
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 MUTANTS = load()
 

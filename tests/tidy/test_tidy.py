@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tracked import ROOT, tracked, written_python
+from tests.support.tracked import ROOT, tracked, written_python
 
 FILE_LINES_MAX = 500
 FUNCTION_LINES_MAX = 70

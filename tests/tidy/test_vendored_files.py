@@ -5,7 +5,7 @@ import re
 
 import pytest
 
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 
 @pytest.mark.parametrize("name", ["cluster/console/static/vendor", "tests/integration/console/axe"])

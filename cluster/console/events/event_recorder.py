@@ -5,7 +5,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 from uuid import UUID
 
-from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import ClusterEvent, EventKind, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
 from ottla.cluster.console.events.guarded_callback import attach_guarded
@@ -15,6 +14,7 @@ from ottla.cluster.failover.metadata_follower import MetadataFollower
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.services.produce import ProduceService
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.image import MetadataImage

@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from ottla.callbacks import Callbacks, Details
-from ottla.node_log import get_logger
+from ottla.common.callbacks import Callbacks, Details
+from ottla.common.node_log import get_logger
 
 log = get_logger("console")
 

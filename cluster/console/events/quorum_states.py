@@ -4,10 +4,10 @@ import asyncio
 
 from msgspec import Struct
 
-from ottla.clock import Clock
 from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.common.clock import Clock
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.raft.status import RaftStatus
 

@@ -9,12 +9,12 @@ from uuid import UUID
 
 from msgspec.structs import replace
 
-from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import PARTITIONS_LISTED, ClusterEvent, EventPartition
 from ottla.cluster.console.events.event_buffer import EventBuffer
 from ottla.cluster.console.events.guarded_callback import attach_guarded
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.replica_manager import ReplicaManager
+from ottla.common.clock import Clock
 
 WATCH_MS = 10_000
 """A first append that comes later is not part of the failover."""

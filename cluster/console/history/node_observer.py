@@ -24,9 +24,9 @@ from ottla.cluster.console.history.state_reporter import StateReporter
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.logging.setup import RECENT_LINES
 from ottla.cluster.peers.rpc import PeerRpc
+from ottla.common.prometheus import render
+from ottla.common.secret import HIDDEN
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.prometheus import render
-from ottla.secret import HIDDEN
 
 REPLY_VALUES_MAX = 500_000
 _URL_LOGIN = re.compile(r"://[^/\s]*@")

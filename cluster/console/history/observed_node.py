@@ -16,9 +16,9 @@ from ottla.cluster.replication.replica_manager import ReplicaManager
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.prometheus import Family
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata_cache import Metadata
-from ottla.prometheus import Family
 from ottla.storage.disk import Disk
 
 

@@ -11,8 +11,8 @@ from ottla.cluster.counters import TopicCounters
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.reports import coordinated_groups
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.histogram import Durations
-from ottla.node_log import get_logger
+from ottla.common.histogram import Durations
+from ottla.common.node_log import get_logger
 
 log = get_logger("console")
 

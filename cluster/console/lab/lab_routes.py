@@ -9,7 +9,6 @@ from typing import Annotated, NamedTuple
 import msgspec
 from msgspec import Meta, Struct
 
-from ottla.clock import Clock
 from ottla.cluster.console.events.cluster_event import ClusterEvent
 from ottla.cluster.console.events.event_exchange import EventExchange
 from ottla.cluster.console.lab.load_messages import LoadRequest, LoadSample
@@ -31,6 +30,7 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import CLUSTER
 from ottla.cluster.security.caller import Caller
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata_cache import Metadata

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 
 from msgspec import Meta, Struct
 
-from ottla.clock import Clock
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.kraft.driver import RaftDriver
 from ottla.kraft.metadata.errors import InvalidRequestError, PolicyViolationError
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.peers.links import Links

@@ -3,7 +3,7 @@
 import zlib
 from collections.abc import Mapping
 
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 
 GZIP_HEADER = ("Content-Encoding", "gzip")
 GZIP_FORMAT = 16 + zlib.MAX_WBITS

@@ -16,9 +16,9 @@ from ottla.cluster.console.site.errors import ApiErrorBody, ApiFailure
 from ottla.cluster.console.site.operations import OperationRunner
 from ottla.cluster.listeners.http.errors import LateError
 from ottla.cluster.security.caller import Caller
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
-from ottla.node_log import get_logger
 
 log = get_logger("console")
 

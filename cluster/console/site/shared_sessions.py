@@ -9,12 +9,12 @@ from contextlib import suppress
 
 import msgspec
 
-from ottla.clock import Clock
 from ottla.cluster.console.site.session_table import ConsoleSession, SessionTable
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authentication.errors import LoginUnavailableError
 from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
+from ottla.common.clock import Clock
 from ottla.kraft.metadata_cache import Metadata
 
 COMPARE_EVERY_S = 10.0

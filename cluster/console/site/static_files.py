@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from ottla.cluster.console.site.compression import GZIP_FORMAT, GZIP_HEADER, accepts_gzip
 from ottla.cluster.listeners.http.router import JSON, HttpResponse, refusal
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 
 FOLDER = Path(__file__).parent.parent / "static"
 HTML = "text/html; charset=utf-8"

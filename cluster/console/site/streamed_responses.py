@@ -9,7 +9,6 @@ from collections.abc import AsyncGenerator
 
 import msgspec
 
-from ottla.clock import Clock
 from ottla.cluster.console.routes import Download
 from ottla.cluster.console.site.browser_policy import DATA_HEADERS
 from ottla.cluster.console.site.compression import GZIP_HEADER, GzipBody
@@ -18,9 +17,10 @@ from ottla.cluster.console.site.visitor import ConsoleVisitor
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.peer import HttpPeerError
 from ottla.cluster.listeners.http.response_writer import ResponseWriter
-from ottla.concurrency import run_until_first_ends
+from ottla.common.clock import Clock
+from ottla.common.concurrency import run_until_first_ends
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 log = get_logger("console")
 

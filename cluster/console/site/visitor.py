@@ -5,7 +5,6 @@ from urllib.parse import urlsplit
 
 import msgspec
 
-from ottla.clock import Clock
 from ottla.cluster.console.site.node_urls import ConsoleNode, console_nodes
 from ottla.cluster.console.site.open_access import AnonymousAccess
 from ottla.cluster.console.site.session_table import ConsoleSession, is_same_secret
@@ -21,6 +20,7 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.caller import ANONYMOUS, Caller
 from ottla.cluster.settings.loopback import is_loopback
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import Metadata
 

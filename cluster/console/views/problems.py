@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from ottla.cluster.console.history.messages import NodeVitals
 from ottla.cluster.console.views.group_responses import GroupSummary
-from ottla.hosts import Hosts
+from ottla.common.hosts import Hosts
 from ottla.kraft.metadata.degradation import Degradation, Reason
 
 HealthLevel = Literal["ok", "warning", "critical"]

@@ -19,7 +19,7 @@ from ottla.cluster.console.history.sampler import (
     NodeColumn,
 )
 from ottla.cluster.console.history.series import HOUR_S, STEPS_S, UNKNOWN
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
 
 NodeSamples = Sequence[Sequence[list[float]]]
 

@@ -11,7 +11,7 @@ from ottla.cluster.event_loop.recent_result import RecentResult
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.record_timestamps import NextRecordTimestamps
 from ottla.cluster.metrics.reports import CommittedPosition
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("console")
 

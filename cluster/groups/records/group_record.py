@@ -9,8 +9,8 @@ from typing import ClassVar, NamedTuple, TypeVar
 
 from ottla.cluster.groups.records.classic import GroupMetadataKey, GroupMetadataValue
 from ottla.cluster.groups.records.consumer import CONSUMER_KINDS, ConsumerKey, ConsumerValue
+from ottla.common.formats import unknown_format
 from ottla.errors import ErrorCode, OttlaError
-from ottla.formats import unknown_format
 from ottla.wire.codec import decode, encode
 from ottla.wire.errors import WireError
 from ottla.wire.schema import Field, KafkaMessage

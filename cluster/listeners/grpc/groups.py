@@ -24,7 +24,7 @@ from ottla.cluster.listeners.grpc.metadata import broker_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService, TransactionalCommit, check_stable
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import common_pb2, groups_pb2_grpc

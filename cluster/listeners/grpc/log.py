@@ -15,7 +15,7 @@ from ottla.cluster.peers.grpc_departures import until_caller_leaves
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import ProducerIdManager
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import log_pb2 as pb

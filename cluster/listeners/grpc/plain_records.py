@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.services.fetch import Fetched, FetchPosition
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.batch import HEADER_BYTES, BatchHeader, iter_headers
 from ottla.records.compression import Compression, codec, decompress

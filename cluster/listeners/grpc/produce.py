@@ -7,7 +7,6 @@ from time import perf_counter_ns
 
 import grpc.aio
 
-from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.event_loop.yield_budget import map_in_pieces
 from ottla.cluster.listeners.grpc import packing
@@ -27,8 +26,9 @@ from ottla.cluster.services.produce import (
     merge_rejected,
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions import TransactionService
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.cluster.services.transactions.service import TransactionService
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.records.buffer import Buffer

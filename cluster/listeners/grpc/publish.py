@@ -8,7 +8,6 @@ from uuid import uuid4
 
 from google.protobuf.message import Message
 
-from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.failover.broker_lease import LOST_CLUSTER_S, BrokerLease
 from ottla.cluster.listeners.grpc import packing
@@ -20,7 +19,8 @@ from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import Caller
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.key_partition import partition_for_key

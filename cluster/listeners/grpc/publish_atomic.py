@@ -7,7 +7,6 @@ from itertools import islice
 from time import perf_counter_ns
 from uuid import uuid4
 
-from ottla.clock import Clock
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.bounds import ENTRIES_MAX
 from ottla.cluster.listeners.grpc.publish import (
@@ -22,7 +21,8 @@ from ottla.cluster.listeners.grpc.publish import (
 from ottla.cluster.messaging.publishing.atomic_publish import AtomicPublishService, AtomicRequest
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.produce import PartitionBatches
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 

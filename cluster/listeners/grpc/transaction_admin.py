@@ -2,15 +2,15 @@
 
 from typing import NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.listeners.grpc.access import GrpcAccess
 from ottla.cluster.listeners.grpc.configs import Context
 from ottla.cluster.listeners.grpc.errors import or_abort
-from ottla.cluster.services.open_transactions import OpenTransaction, OpenTransactionService
-from ottla.cluster.services.transaction_admin import TransactionAdminService
+from ottla.cluster.services.transactions.admin import TransactionAdminService
+from ottla.cluster.services.transactions.open_transactions import OpenTransaction, OpenTransactionService
 from ottla.cluster.transactions.records import TransactionMetadata
 from ottla.cluster.transactions.requests import AbortTransaction
+from ottla.common.clock import Clock
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.v1 import admin_pb2 as pb
 

@@ -21,7 +21,7 @@ from ottla.cluster.listeners.http.errors import BusyError, LateError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.security.caller import Caller
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 

@@ -15,7 +15,7 @@ from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.services.send_budget import Reservation, SendBudget, UnreadResponsesError
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("http")
 

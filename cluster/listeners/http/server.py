@@ -10,7 +10,7 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.peers.ports import ListeningPort
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.listeners.http.connection import HttpConnection

@@ -27,7 +27,7 @@ from ottla.cluster.security.tls.tls_transport import certified_principal
 from ottla.cluster.services.failed_batches import new_connection_id
 from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.errors import WireError

@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 from uuid import UUID
 
-from ottla.clock import Clock
 from ottla.cluster.security.fair_shares import FairShares
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 
 NO_SESSION = 0

@@ -8,7 +8,7 @@ from ottla.cluster.event_loop.yield_budget import A_PIECE, clear_in_pieces
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.records.buffer import Buffer
 from ottla.wire.codec import decode, encode
 from ottla.wire.headers import RequestHeader, response_header

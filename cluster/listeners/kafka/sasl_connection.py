@@ -18,7 +18,7 @@ from ottla.cluster.security.authentication.errors import (
 from ottla.cluster.security.authentication.login import SaslExchange, SaslStep
 from ottla.cluster.security.authentication.sasl_state import SaslPhase, SaslState
 from ottla.cluster.security.fair_shares import FairShares
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.errors import WireError

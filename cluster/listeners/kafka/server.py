@@ -22,7 +22,7 @@ from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.cgroup_limits import listener_share
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.wire.frames import SCRATCH_BYTES
 
 log = get_logger("kafka")

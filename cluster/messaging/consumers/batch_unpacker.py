@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.records.batch import BatchHeader, iter_headers, validate_batch
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression

@@ -4,14 +4,14 @@ import asyncio
 from collections.abc import Coroutine, Iterable
 from typing import Any
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.messaging.consumers.consumer_options import ConsumerOptions
 from ottla.cluster.messaging.consumers.dependencies import ConsumerDependencies
 from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
 from ottla.cluster.security.caller import Caller
+from ottla.common.callbacks import Callbacks
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.node_log import get_logger
 
 log = get_logger("consumers")
 

@@ -5,7 +5,6 @@ import random
 from contextlib import suppress
 from typing import NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.broker_lease import BrokerLease
@@ -20,6 +19,7 @@ from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.fetch import FetchService
+from ottla.common.clock import Clock
 from ottla.retries.core.key_scheduler import NEVER_MS
 
 

@@ -18,8 +18,8 @@ from ottla.cluster.messaging.consumers.member_protocol import (
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.peers.grpc_departures import without_cycles
 from ottla.cluster.security.caller import Caller
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.node_log import get_logger
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 
 log = get_logger("consumers")

@@ -5,11 +5,11 @@ from collections.abc import Awaitable
 
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, NewTopic
-from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import FailureReason

@@ -11,7 +11,7 @@ from ottla.cluster.counters import ConsumerCounters
 from ottla.cluster.messaging.consumers.ack_ids import format_ack_id, parse_ack_id
 from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.record_memory import RecordMemory
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.records.record import Record
 from ottla.retries.core.actions import HandlerCall
 from ottla.retries.core.dead_letter_records import FailureReason

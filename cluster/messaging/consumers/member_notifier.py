@@ -12,7 +12,7 @@ from ottla.cluster.groups.coordinators import Coordinators, HostedMember
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry, NotServingError
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("consumers")
 

@@ -12,8 +12,8 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import FetchClient, FetchPosition
 from ottla.cluster.services.remote_tier import DownloadPendingError
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.node_log import get_logger
 from ottla.records.record import Record
 from ottla.storage.disk_reads import read_without_blocking
 

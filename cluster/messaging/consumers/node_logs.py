@@ -10,7 +10,7 @@ from ottla.cluster.messaging.consumers.node_log_reader import NodeLogReader
 from ottla.cluster.messaging.consumers.partition_leader_client import DeleteRecordsBefore, GetOffsetRange, ReadBatches
 from ottla.cluster.messaging.publishing.rounds import MAX_WAIT_S, Outcome, PublishOrder
 from ottla.cluster.security.caller import THIS_BROKER
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, Record

@@ -10,8 +10,8 @@ from ottla.cluster.messaging.consumers.group_coordinator_client import (
 )
 from ottla.cluster.messaging.consumers.group_member import HostedGroupMember
 from ottla.cluster.security.caller import Caller
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
-from ottla.node_log import get_logger
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import PartitionWorker
 

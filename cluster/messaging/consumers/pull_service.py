@@ -28,10 +28,10 @@ from ottla.cluster.security.caller import THIS_BROKER, Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.node_log import get_logger
 
 log = get_logger("consumers")
 

@@ -9,10 +9,10 @@ a coordinator with sufficiently new metadata counts.
 import asyncio
 import math
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.retry import retry_with_backoff
 from ottla.cluster.services.admin import AdminService
+from ottla.common.callbacks import Callbacks
 
 
 class ServiceEpoch:

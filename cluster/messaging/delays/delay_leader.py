@@ -6,8 +6,6 @@ from uuid import UUID
 
 import msgspec
 
-from ottla import formats
-from ottla.clock import Clock
 from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
@@ -16,6 +14,8 @@ from ottla.cluster.messaging.delays.requests import RepartitionDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 from ottla.cluster.messaging.publishing.repeated_requests import check_same
 from ottla.cluster.messaging.publishing.rounds import CommittedBatches, retriable_refusal
+from ottla.common import formats
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.failover.log_settings import TopicSettings
 from ottla.cluster.messaging.delays.delay_leader import DelayedBatch, DelayedBatches, DelayLeader
@@ -27,7 +26,8 @@ from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC

@@ -8,7 +8,6 @@ from functools import partial
 from itertools import islice
 from typing import TypeVar
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -23,11 +22,12 @@ from ottla.cluster.messaging.delays.state_machine import KNOWN_MS, DelayStateMac
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.clock import Clock
+from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
-from ottla.node_log import get_logger
 
 log = get_logger("delays")
 T = TypeVar("T")

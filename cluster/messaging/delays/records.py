@@ -5,7 +5,7 @@ from uuid import UUID
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.errors import ErrorCode, OttlaError
 
 

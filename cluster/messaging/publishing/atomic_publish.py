@@ -26,7 +26,7 @@ from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX, TransactionCo
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.cluster.transactions.records import TransactionMetadata, TransactionState
 from ottla.cluster.transactions.requests import BeginPublish, EndTransaction
-from ottla.concurrency import run_uncancelled
+from ottla.common.concurrency import run_uncancelled
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
 from ottla.records.batch import HEADER_BYTES, TRANSACTIONAL_BIT, parse_header, seal

@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from uuid import uuid4
 
-from ottla.clock import Clock
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topic import InternalTopic
 from ottla.cluster.services.internal_topics import AUDIT_WRITER
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC
 from ottla.records.record import BatchBuilder
 from ottla.storage.producers.request_ids import id_of

@@ -29,7 +29,7 @@ from ottla.cluster.services.produce import (
     call_when_replicated,
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal
 from ottla.kraft.waiting import fail

@@ -4,7 +4,7 @@ from functools import partial
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.replication.partition import Partition
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.records.batch import HEADER_BYTES, parse_header
 from ottla.records.buffer import Buffer
 from ottla.records.compression import Compression

@@ -15,9 +15,9 @@ from typing import Any, Protocol
 
 import msgspec
 
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import Refusal
-from ottla.node_log import get_logger
 
 log = get_logger("publishing")
 

@@ -8,12 +8,12 @@ from ottla.cluster.security.authentication.passwords import password_changes
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.records import SECURITY_LEVEL
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials, UpdateMetadataLevel
-from ottla.node_log import get_logger
 
 log = get_logger("security")
 

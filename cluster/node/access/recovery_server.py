@@ -23,6 +23,7 @@ from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acl_changes import ACLS_PER_REQUEST
 from ottla.kraft.metadata.acls import (
@@ -40,7 +41,6 @@ from ottla.kraft.metadata.acls import (
 )
 from ottla.kraft.metadata.replies import ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials, CreateAcls, DeleteAcls
-from ottla.node_log import get_logger
 
 log = get_logger("security")
 

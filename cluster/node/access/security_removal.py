@@ -3,7 +3,7 @@
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.node.access import recovery_socket
 from ottla.cluster.settings.node_config import NodeConfig
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.storage.disk import Disk, shortage
 from ottla.storage.log_directory import LogDirectory, read_meta
 

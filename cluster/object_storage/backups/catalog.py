@@ -10,7 +10,6 @@ from uuid import UUID
 import msgspec
 from msgspec.structs import replace
 
-from ottla import formats
 from ottla.cluster.object_storage.backups.expiry import expired_points
 from ottla.cluster.object_storage.chains.chain_store import LOST
 from ottla.cluster.object_storage.chains.object_format import damaged, digest
@@ -19,6 +18,7 @@ from ottla.cluster.object_storage.keys import RESTORE_POINTS, RestorePoint, clus
 from ottla.cluster.object_storage.leaders.commits import RemoteLogCommits
 from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.common import formats
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.delta import MetadataDelta

@@ -21,7 +21,7 @@ from ottla.cluster.object_storage.leaders.cuts import HOLD_S
 from ottla.cluster.object_storage.messages import BackupError, CollectCut, CutStep, EndCut, StoragePeers
 from ottla.cluster.object_storage.stores import call_nodes
 from ottla.cluster.replication.partition import TopicIdPartition
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration

@@ -14,13 +14,13 @@ from ottla.cluster.object_storage.keys import RestorePoint
 from ottla.cluster.object_storage.messages import BackupError, StoragePeers
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import LastRestorePoint
 from ottla.kraft.metadata.requests import CommitRestorePoint
 from ottla.kraft.raft.errors import NotLeaderError
-from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
 

@@ -14,8 +14,8 @@ import msgspec
 from crc32c import crc32c
 from msgspec.structs import replace
 
-from ottla import formats
 from ottla.cluster.object_storage.keys import ObjectName
+from ottla.common import formats
 from ottla.kraft.metadata.remote_log import ManifestEntry
 from ottla.object_store.store import DamagedObjectError
 from ottla.records.batch import batch_without_records, iter_headers

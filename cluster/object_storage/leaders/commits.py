@@ -9,12 +9,12 @@ from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.failover.controller_client import ControllerClient, ControllerUnavailableError
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_changes import LOSSES_MAX
 from ottla.kraft.metadata.remote_log import Loss, RemoteLog
 from ottla.kraft.metadata.requests import AlterRemoteLogs, LossReport, RemoteLogChange
 from ottla.kraft.waiting import fail
-from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
 

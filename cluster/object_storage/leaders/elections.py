@@ -20,6 +20,7 @@ from ottla.cluster.object_storage.stores import Stores
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import ElectedState
 from ottla.cluster.replication.uploaded_end import diverged_offset
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_changes import with_losses
 from ottla.kraft.metadata.remote_log import (
@@ -32,7 +33,6 @@ from ottla.kraft.metadata.remote_log import (
     overlap,
     without,
 )
-from ottla.node_log import get_logger
 from ottla.records.batch import BatchHeader, iter_headers
 from ottla.storage.leader_epochs import LeaderEpochs
 

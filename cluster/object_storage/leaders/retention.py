@@ -22,9 +22,9 @@ from ottla.cluster.object_storage.leaders.retention_rules import RetentionRules
 from ottla.cluster.object_storage.messages import BackupError
 from ottla.cluster.object_storage.stores import StoreCheck
 from ottla.cluster.replication.partition import Partition
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_log import RemoteLog, entry_without_object, overlap
-from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
 

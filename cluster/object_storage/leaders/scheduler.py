@@ -27,11 +27,11 @@ from ottla.cluster.object_storage.leaders.retention import Retention
 from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.partition_state import ElectedState, LeaderState
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.remote_config import URL_KEY
 from ottla.kraft.metadata.remote_log import RemoteState
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
-from ottla.node_log import get_logger
 
 log = get_logger("object_storage")
 

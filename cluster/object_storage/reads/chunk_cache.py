@@ -7,10 +7,10 @@ from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-from ottla.clock import Clock
 from ottla.cluster.object_storage.chains.object_format import Chunk
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import TopicIdPartition
+from ottla.common.clock import Clock
 from ottla.records.batch import iter_headers
 
 CHUNK_OVERHEAD_BYTES = 48 << 10

@@ -16,8 +16,8 @@ from ottla.cluster.object_storage.unexpected_errors import UnexpectedErrors
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.remote_tier import DownloadPendingError
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 from ottla.object_store.store import ObjectStoreError
 from ottla.records.transactions import AbortedTransaction
 

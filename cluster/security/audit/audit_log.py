@@ -10,11 +10,11 @@ from typing import Protocol
 
 import msgspec
 
-from ottla.clock import Clock
 from ottla.cluster.counters import AuditCounters
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
-from ottla.node_log import get_logger
 
 log = get_logger("audit")
 

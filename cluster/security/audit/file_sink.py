@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
 
-from ottla.concurrency import run_uncancelled
-from ottla.fsync import sync_file
+from ottla.common.concurrency import run_uncancelled
+from ottla.common.fsync import sync_file
 
 
 class AuditFile:

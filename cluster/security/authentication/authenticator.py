@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING
 
-from ottla.clock import Clock
 from ottla.cluster.logging.rate_limited_logger import LASTING_S, RateLimitedLogger
 from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
@@ -27,9 +26,10 @@ from ottla.cluster.security.authentication.sessions import OpenSessions
 from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.security.authentication.stored_users import StoredUsers
 from ottla.cluster.security.caller import Caller
+from ottla.common.clock import Clock
+from ottla.common.node_log import get_logger
 from ottla.kraft.metadata.scram import ScramMechanism
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 
 if TYPE_CHECKING:
     from ottla.cluster.security.authentication.token_verifier import TokenVerifier

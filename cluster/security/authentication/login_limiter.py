@@ -4,9 +4,9 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from ottla.clock import Clock
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
 from ottla.cluster.security.authentication.failure_budget import FailureBudget, limited_address
+from ottla.common.clock import Clock
 
 WAITING_MAX = 1024
 RESERVED_FOR_FIRST = 256

@@ -8,7 +8,7 @@ import secrets
 from ottla.cluster.security.authentication.errors import invalid_credentials
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.stored_users import SALT_BYTES, StoredUsers
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.kraft.metadata.requests import ScramChange
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 

@@ -4,8 +4,8 @@ import asyncio
 from collections.abc import Container
 from typing import Protocol
 
-from ottla.clock import Clock
 from ottla.cluster.security.authentication.login import Login
+from ottla.common.clock import Clock
 
 EXPIRED = "the session has expired"
 

@@ -8,13 +8,13 @@ from http.client import HTTPException, HTTPSConnection
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
-from ottla.clock import Clock, real_time
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.authentication.errors import LoginUnavailableError
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authentication.tokens import SigningKey, key_id_of, parse_key_set, validate_token
-from ottla.node_log import get_logger
+from ottla.common.clock import Clock, real_time
+from ottla.common.node_log import get_logger
 
 log = get_logger("security")
 

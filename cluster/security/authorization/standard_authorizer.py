@@ -4,13 +4,13 @@ from collections.abc import Collection
 from itertools import islice
 from typing import NamedTuple
 
-from ottla.callbacks import Callbacks
-from ottla.clock import Clock
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.security.authorization.acl_rules import AccessDecision, AccessQuestion, AclRules
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.requirements import REQUIRED
 from ottla.cluster.security.caller import THIS_BROKER, Caller
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.acls import CLUSTER_NAME, EVERY_USER, Acl, Operation, ResourceKind
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import Metadata

@@ -16,7 +16,7 @@ from ottla.cluster.security.authentication.failure_budget import limited_address
 from ottla.cluster.security.caller import ANONYMOUS
 from ottla.cluster.security.fair_shares import FairShares
 from ottla.cluster.security.tls.tls_transport import CHUNK_BYTES, TlsSession, TlsTransport
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 
 log = get_logger("tls")
 

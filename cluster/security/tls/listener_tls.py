@@ -11,11 +11,9 @@ from typing import NamedTuple
 
 from cryptography import x509
 
-from ottla.callbacks import Callbacks
 from ottla.certificates.errors import CertificateError
 from ottla.certificates.key_material import KeyMaterial, alternative_names, expiry_s, is_valid_for
 from ottla.certificates.pem_sources import PemTexts
-from ottla.clock import real_time
 from ottla.cluster.counters import TlsCounters
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.security.caller import THIS_BROKER
@@ -24,7 +22,9 @@ from ottla.cluster.security.tls.handshakes import TlsAcceptor, TlsConnection
 from ottla.cluster.security.tls.principal_mapper import PrincipalMapper
 from ottla.cluster.security.tls.server_context import server_context
 from ottla.cluster.security.tls.tls_settings import TlsSettings
-from ottla.node_log import get_logger
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import real_time
+from ottla.common.node_log import get_logger
 
 log = get_logger("tls")
 

@@ -6,7 +6,7 @@ import msgspec
 from msgspec import Meta, Struct
 
 from ottla.certificates.pem_sources import PemSources
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 SECRET_TEXT = "text, which is never shown"
 """The title of a setting of type `Secret`; the documentation shows it as the allowed values."""

@@ -13,7 +13,7 @@ from functools import cached_property
 from typing import Any, NamedTuple, cast
 
 from ottla.cluster.security.caller import ANONYMOUS
-from ottla.node_log import get_logger
+from ottla.common.node_log import get_logger
 from ottla.records.buffer import Buffer
 
 log = get_logger("tls")

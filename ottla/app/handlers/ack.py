@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 
 from ottla.app.handlers.errors import check_option
-from ottla.durations import Duration, seconds
+from ottla.common.durations import Duration, seconds
 
 
 @dataclass(frozen=True)

@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 from ottla.app.handlers.errors import RetryLater
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 
 
 class Acknowledgment:

@@ -3,7 +3,7 @@
 import asyncio
 from contextvars import Context, ContextVar, copy_context
 
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 
 
 class Cancellation:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from operator import index
 
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.errors import ErrorCode, OttlaError
 from ottla.retries.core.policy import delay_ms
 

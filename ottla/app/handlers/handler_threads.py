@@ -15,7 +15,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from ottla.app.handlers import call_scopes
-from ottla.clock import IS_SIMULATED
+from ottla.common.clock import IS_SIMULATED
 
 THREADS_MAX = 1000
 """The maximum number of threads for each event loop. They are created when they are needed."""

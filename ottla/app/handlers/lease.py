@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 
 from ottla.app.handlers.message import Message
-from ottla.concurrency import cancelled_by_us
+from ottla.common.concurrency import cancelled_by_us
 from ottla.errors import ErrorCode, OttlaError
 
 log = logging.getLogger("ottla")

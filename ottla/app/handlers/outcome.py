@@ -7,7 +7,7 @@ from ottla.app.handlers.cancellation import must_end
 from ottla.app.handlers.errors import DeadLetter, Drop, RetryLater
 from ottla.app.handlers.user_trace import user_trace
 from ottla.client.errors import ClaimCheckError, NoValueStoreError
-from ottla.clock import IS_SIMULATED
+from ottla.common.clock import IS_SIMULATED
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.dead_letter_records import MESSAGE_MAX, TRACE_MAX, FailureReason
 from ottla.retries.core.policy import Failure, Retry

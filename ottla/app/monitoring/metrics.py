@@ -9,7 +9,7 @@ from typing import NamedTuple
 import msgspec
 
 from ottla.app.lifecycle.health import Health
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
 
 
 class HandlerCounts(msgspec.Struct):

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterator
 
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts
-from ottla.histogram import Durations
-from ottla.prometheus import Family, MetricKind, Sample, histogram, labels, text
+from ottla.common.histogram import Durations
+from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, text
 
 COUNTER, GAUGE = MetricKind.COUNTER, MetricKind.GAUGE
 LAST_BUCKET = 39

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim, CronSimError
 
 from ottla.app.handlers.errors import AppError
-from ottla.durations import Duration, milliseconds
+from ottla.common.durations import Duration, milliseconds
 
 SECOND = timedelta(seconds=1)
 

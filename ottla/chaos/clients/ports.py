@@ -7,7 +7,7 @@ from ottla.chaos.history import AssignOp, Polled
 from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 
 POLL_S = 0.5
 FOLLOWER_RACK = "rack-2"

@@ -25,7 +25,7 @@ from ottla.chaos.targets.simulated import SimulatedTarget
 from ottla.chaos.transactions.topics import TransactionTopics
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2 as pb
 

@@ -8,7 +8,7 @@ from ottla.client.consumer import Consumer
 from ottla.client.offsets import OffsetSpec
 from ottla.client.producer import Producer
 from ottla.client.records import TopicPartition
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.errors import ErrorCode, OttlaError
 
 POLL_S = 0.2

@@ -8,7 +8,7 @@ from functools import partial
 
 from ottla.chaos.targets.impairments import CLIENTS, Impairments
 from ottla.cluster.peers.network import PeerGoneError
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 
 PROXIED_FAULTS = ("stalls", "late-responses", "lost-responses")
 """The kinds of faults that need the proxy."""

@@ -11,10 +11,10 @@ from collections.abc import Callable, Sequence
 from math import inf
 from typing import Any, Literal, NamedTuple
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.peers.links import MAX_WAIT_S, Links
 from ottla.cluster.peers.network import PeerGoneError
+from ottla.common.callbacks import Callbacks
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import Disk, DiskFile
 

@@ -7,7 +7,7 @@ import struct
 import subprocess
 from pathlib import Path
 
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 
 LIMIT_S = 150.0
 # EXT4_IOC_SHUTDOWN of the kernel's fs/ext4/ext4.h, and its flag: not even the journal's buffer is written out.

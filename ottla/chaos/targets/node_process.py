@@ -19,7 +19,7 @@ from ottla.cluster.node.platform import HostPlatform, MountedDisk
 from ottla.cluster.node.process import run_node
 from ottla.cluster.peers.links import LinkedNetwork
 from ottla.cluster.peers.network import PeerNetwork
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 
 REPORT_EVERY_S = 0.1
 

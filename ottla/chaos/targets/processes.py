@@ -26,8 +26,8 @@ from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
-from ottla.child_process import ChildProcess
-from ottla.concurrency import run_uncancelled
+from ottla.common.child_process import ChildProcess
+from ottla.common.concurrency import run_uncancelled
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
 from ottla.local.ports import free_base_port

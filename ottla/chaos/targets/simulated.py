@@ -22,9 +22,10 @@ from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.object_storage.messages import OBJECT_STORAGE
 from ottla.cluster.services.producer_transaction import VERIFY
-from ottla.cluster.services.transaction_markers import WRITE_MARKERS
+from ottla.cluster.services.transactions.markers import WRITE_MARKERS
 from ottla.cluster.settings.node_config import NodeConfig, load
 from ottla.cluster.settings.replication_defaults import replication_defaults
+from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import TopicImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
@@ -33,7 +34,6 @@ from ottla.kraft.store import RaftStore
 from ottla.lab.invariants.watch import InvariantWatch
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
-from ottla.node_log import get_logger
 from ottla.storage.disk import Disk
 
 log = get_logger("simulator")

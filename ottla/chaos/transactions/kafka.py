@@ -12,8 +12,8 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import TransactionWrite
 from ottla.chaos.transactions import kafka_process
 from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
-from ottla.child_process import ChildProcess
 from ottla.client.errors import ClientError
+from ottla.common.child_process import ChildProcess
 from ottla.lab.outside.brokers import Brokers
 
 REPLY_BYTES = 4096

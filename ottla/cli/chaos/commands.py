@@ -16,8 +16,8 @@ import typer
 from ottla.cli import common
 from ottla.cli.terminal import echo, write_data
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
+from ottla.common.platforms import require_node_support
 from ottla.errors import OttlaError
-from ottla.platforms import require_node_support
 
 if TYPE_CHECKING:
     from ottla.chaos.scenario import ChaosScenario

@@ -22,7 +22,7 @@ from ottla.chaos.targets.ports import ChaosTarget
 from ottla.cli.chaos.live import show_progress
 from ottla.cli.chaos.output import judge_and_report
 from ottla.cli.terminal import echo
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 
 INTERRUPTED = 130
 

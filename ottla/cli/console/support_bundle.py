@@ -9,8 +9,8 @@ import msgspec
 
 from ottla.cli import common
 from ottla.cli.console.api_client import ConsoleApiClient, ConsoleRefusalError, ConsoleUnreachableError
-from ottla.clock import real_time
 from ottla.cluster.console.history.messages import NodeSupportFiles
+from ottla.common.clock import real_time
 
 VIEWS = ("overview", "history", "topics", "groups", "clients", "quorum", "failovers", "events?limit=1000")
 TIMEOUT_S = 15.0

@@ -14,11 +14,11 @@ from ottla.cli import common
 from ottla.cli.completion import Group, topic_names
 from ottla.cli.records import milliseconds
 from ottla.cli.terminal import echo
-from ottla.durations import DurationError, seconds
+from ottla.common.durations import DurationError, seconds
+from ottla.common.stop_signals import on_stop_signal
 from ottla.errors import OttlaError
 from ottla.retries.core.dead_letter_index import DeadLetterStatus
 from ottla.retries.core.dead_letter_records import DeadLetterVerdict
-from ottla.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     from ottla.dead_letters.open_dead_letters import OpenDeadLetters

@@ -14,7 +14,7 @@ from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse, HttpR
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
-from ottla.prometheus import PLAIN
+from ottla.common.prometheus import PLAIN
 
 
 class _AnyHost(AllowedHosts):

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from ottla.cli import common
-from ottla.stop_signals import on_stop_signal
+from ottla.common.stop_signals import on_stop_signal
 
 if TYPE_CHECKING:
     from ottla.cli.handlers.worker import ExitCode

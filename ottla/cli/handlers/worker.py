@@ -13,9 +13,9 @@ import msgspec
 from ottla.app.app import App
 from ottla.app.handlers.errors import AppError
 from ottla.app.handlers.user_trace import user_trace
-from ottla.child_process import parent_connection
 from ottla.cli.handlers.loading import NoAppError, load
 from ottla.cli.terminal import echo
+from ottla.common.child_process import parent_connection
 from ottla.errors import OttlaError
 
 log = logging.getLogger("ottla")

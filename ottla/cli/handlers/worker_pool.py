@@ -12,10 +12,10 @@ from msgspec import structs
 from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts, summed
-from ottla.child_process import KILL, ChildProcess, RestartBackoff
 from ottla.cli.handlers.worker import REPORT, STOP, ExitCode
 from ottla.cli.terminal import echo
-from ottla.concurrency import run_until_first_ends
+from ottla.common.child_process import KILL, ChildProcess, RestartBackoff
+from ottla.common.concurrency import run_until_first_ends
 
 RESPONSE_S = 1.0
 """How long a process may take to report its state."""

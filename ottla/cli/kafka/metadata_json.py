@@ -6,13 +6,13 @@ from typing import Any
 import msgspec
 from msgspec import structs
 
+from ottla.common.secret import HIDDEN
 from ottla.kraft.metadata import records
 from ottla.kraft.metadata.acls import Acl
 from ottla.kraft.metadata.errors import UnreadableMetadataError
 from ottla.kraft.metadata.scram import ScramCredential
 from ottla.kraft.raft.membership import Membership
 from ottla.kraft.raft.messages import EntryKind
-from ottla.secret import HIDDEN
 
 SECRETS: Mapping[type, tuple[str, ...]] = {
     ScramCredential: ("salt", "stored_key", "server_key"),

@@ -7,7 +7,7 @@ from typing import Annotated
 import typer
 
 from ottla.cli import common
-from ottla.node_ids import NODES_PER_HOST_MAX
+from ottla.common.node_ids import NODES_PER_HOST_MAX
 
 app = typer.Typer(no_args_is_help=True, help="Create, renew and show TLS certificates, without a CA of your own.")
 

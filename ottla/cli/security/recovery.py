@@ -7,7 +7,7 @@ import typer
 
 from ottla.cli import common
 from ottla.cli.security.users import Generate, PasswordFile, UserName, read_password
-from ottla.platforms import require_node_support
+from ottla.common.platforms import require_node_support
 
 DATA_DIR = Path("ottla-data")
 DataDir = Annotated[

@@ -14,8 +14,8 @@ from ottla.cli.security.acls import ask_admin
 from ottla.client.errors import BrokerError
 from ottla.client.security.passwords import ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, mechanism_name, scram_mechanism
 from ottla.client.security.user_login import toml_text
+from ottla.common.secret import Secret
 from ottla.errors import ErrorCode
-from ottla.secret import Secret
 
 if TYPE_CHECKING:
     from ottla.client.admin import Admin

@@ -7,7 +7,7 @@ from typing import Any, TypeVar
 
 from ottla.client.errors import ClientError
 from ottla.client.forks import process
-from ottla.clock import RealTimeLoop
+from ottla.common.clock import RealTimeLoop
 
 T = TypeVar("T")
 

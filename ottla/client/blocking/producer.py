@@ -17,7 +17,7 @@ from ottla.client.producer import Producer as AsyncProducer
 from ottla.client.security.client_config import BootstrapOrConfig
 from ottla.client.tracing.context import tracing
 from ottla.client.transactions.transaction import GroupConsumer, outside_transaction
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.records.key_partition import partition_for_key
 from ottla.records.record import Header
 

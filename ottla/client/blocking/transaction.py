@@ -12,7 +12,7 @@ from ottla.client.blocking.background_loop import background
 from ottla.client.blocking.handover import Handover
 from ottla.client.transactions.transaction import Transaction as AsyncTransaction
 from ottla.client.transactions.transaction import check_send
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.records.record import Header
 
 SendRecord = Callable[

@@ -6,7 +6,7 @@ from typing import Protocol
 
 import msgspec
 
-from ottla import formats
+from ottla.common import formats
 from ottla.records.record import Header
 from ottla.retries.core.message_id import original_topic
 

@@ -12,9 +12,9 @@ from ottla.client.claim_checks.claim_check import HEADER, VERSION, ClaimCheck, V
 from ottla.client.errors import ClaimCheckError, NoValueStoreError, RecordTooLargeError
 from ottla.client.security.client_config import ClientConfig
 from ottla.client.security.client_settings import ClaimCheckSettings, ClientConfigError
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
+from ottla.common.formats import UnknownFormatError
 from ottla.errors import OttlaError
-from ottla.formats import UnknownFormatError
 from ottla.records.record import Header
 
 if TYPE_CHECKING:

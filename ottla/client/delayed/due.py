@@ -4,7 +4,7 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from ottla.client.errors import ClientError
-from ottla.durations import Duration, seconds
+from ottla.common.durations import Duration, seconds
 
 LONGEST_S = 366 * 86_400
 """The same limit as on the nodes."""

@@ -10,14 +10,14 @@ import grpc
 import grpc.aio
 from google.protobuf.timestamp_pb2 import Timestamp
 
-from ottla.callbacks import Callbacks
 from ottla.client.background import Background
 from ottla.client.batches import Batch, Delivery
 from ottla.client.cluster_view import ClusterView
 from ottla.client.delayed.due import DeliveryTime
 from ottla.client.errors import UNREACHABLE, BrokerError, ClientError, NoBrokerError, UnknownOutcomeError, plain_reason
 from ottla.client.unreported_failures import UnreportedFailures
-from ottla.clock import wall_ms
+from ottla.common.callbacks import Callbacks
+from ottla.common.clock import wall_ms
 from ottla.records.record import Header
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb

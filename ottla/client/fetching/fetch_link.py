@@ -9,7 +9,7 @@ import grpc.aio
 
 from ottla.client.errors import NoBrokerError, plain_reason
 from ottla.client.offsets import ISOLATION_LEVELS, IsolationLevel
-from ottla.concurrency import cancelled_by_us, run_until_first_ends
+from ottla.common.concurrency import cancelled_by_us, run_until_first_ends
 from ottla.v1 import common_pb2, log_pb2_grpc
 from ottla.v1 import log_pb2 as pb
 

@@ -5,7 +5,7 @@ import threading
 import time
 from typing import Protocol
 
-from ottla.clock import IS_SIMULATED
+from ottla.common.clock import IS_SIMULATED
 
 
 class LoopObserver(Protocol):

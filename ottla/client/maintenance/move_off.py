@@ -3,7 +3,7 @@
 from collections.abc import Collection, Iterable, Mapping
 
 from ottla.client.maintenance.replica_placement import PlacedPartition, ReplicaPlacement, TooFewBrokersError
-from ottla.hosts import NO_HOSTS, Hosts
+from ottla.common.hosts import NO_HOSTS, Hosts
 
 
 def moves_off(

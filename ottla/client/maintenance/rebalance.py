@@ -12,7 +12,7 @@ from operator import itemgetter
 from random import Random
 
 from ottla.client.maintenance.replica_placement import PlacedPartition
-from ottla.hosts import Hosts
+from ottla.common.hosts import Hosts
 
 
 class _Assignment:

@@ -3,8 +3,8 @@
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from ottla.common.hosts import Hosts
 from ottla.errors import ErrorCode, OttlaError
-from ottla.hosts import Hosts
 
 
 class PlacedPartition(NamedTuple):

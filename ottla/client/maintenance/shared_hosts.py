@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 
 from ottla.client.maintenance.replica_placement import PlacedPartition
-from ottla.hosts import Hosts
+from ottla.common.hosts import Hosts
 from ottla.v1 import admin_pb2 as pb
 
 

@@ -10,8 +10,8 @@ from typing import Self
 from ottla.certificates.errors import CertificateError
 from ottla.client.security.client_settings import BOOTSTRAP, ClientConfigError, checked_settings, claim_check_settings
 from ottla.client.security.credentials import ClientCredentials
-from ottla.clock import real_time
-from ottla.secret import Secret
+from ottla.common.clock import real_time
+from ottla.common.secret import Secret
 
 log = logging.getLogger("ottla")
 

@@ -6,9 +6,9 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ottla.certificates.pem_sources import PEM_KEYS
+from ottla.common.secret import Secret
+from ottla.common.setting_names import intended_key
 from ottla.errors import ErrorCode, OttlaError
-from ottla.secret import Secret
-from ottla.setting_names import intended_key
 
 BOOTSTRAP, PROTOCOL, MECHANISM = "bootstrap.servers", "security.protocol", "sasl.mechanism"
 USER, PASSWORD, PASSWORD_FILE = "sasl.username", "sasl.password", "sasl.password.location"

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from ottla.certificates.pem_sources import PemSources, PemTexts
 from ottla.client.security import client_settings as keys
 from ottla.client.security.client_settings import ClientConfigError
-from ottla.clock import real_time
-from ottla.secret import Secret
+from ottla.common.clock import real_time
+from ottla.common.secret import Secret
 
 if TYPE_CHECKING:
     from ottla.certificates.key_material import KeyMaterial

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ottla.certificates.secret_files import write_private
-from ottla.secret import Secret
+from ottla.common.secret import Secret
 
 MECHANISM = "SCRAM-SHA-512"
 

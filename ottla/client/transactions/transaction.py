@@ -9,7 +9,7 @@ from ottla.client.batches import Delivery
 from ottla.client.errors import ClientError
 from ottla.client.group_session import GroupSession
 from ottla.client.transactions.manager import TransactionManager
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.records.record import Header
 
 PrepareRecord = Callable[

@@ -7,7 +7,7 @@ from itertools import count, product
 
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.kraft.metadata.brokers import MAX_PARTITIONS_PER_STEP
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.invariants.backups import BackupInvariants

@@ -12,7 +12,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from ottla import formats
+from ottla.common import formats
 from ottla.records.record import Header
 from ottla.retries.core.header_escapes import escape, unescape
 

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from ottla.durations import Duration, DurationError
+from ottla.common.durations import Duration, DurationError
 from ottla.records.record import Header
 from ottla.retries.core.policy import delay_ms
 

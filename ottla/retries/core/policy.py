@@ -5,7 +5,7 @@ from enum import StrEnum
 from types import UnionType
 from typing import NamedTuple
 
-from ottla.durations import Duration, DurationError, milliseconds
+from ottla.common.durations import Duration, DurationError, milliseconds
 from ottla.errors import ErrorCode, OttlaError
 
 DELAY_MAX_MS = 366 * 86_400_000

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from ottla import formats
+from ottla.common import formats
 from ottla.records.record import Header, Record
 from ottla.retries.core.attempts import NOT_YET, Attempts
 from ottla.retries.core.header_escapes import escape, unescape

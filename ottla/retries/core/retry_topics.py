@@ -5,7 +5,7 @@ import struct
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from ottla.durations import Duration
+from ottla.common.durations import Duration
 from ottla.records.record import Header, Record
 from ottla.retries import topic_names
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin

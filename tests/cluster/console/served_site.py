@@ -31,7 +31,7 @@ from ottla.cluster.settings.endpoints import Endpoint, listeners
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import MetadataCache
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 ALLOWED_ORIGIN = "https://shop.example"
 

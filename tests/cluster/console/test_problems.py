@@ -29,7 +29,7 @@ from ottla.cluster.console.views.problems import (
 )
 from ottla.cluster.metrics.reports import CommittedPosition, GroupState, PositionState
 from ottla.cluster.replication.next_record import NextRecord
-from ottla.hosts import Hosts
+from ottla.common.hosts import Hosts
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 

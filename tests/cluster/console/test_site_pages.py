@@ -17,7 +17,7 @@ from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import SiteClients
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from ottla.cluster.console.site.visitor import ConsoleVisitor
 from ottla.cluster.listeners.http import connection, peer, server
 from ottla.cluster.settings.node_config import NodeConfig
 from tests.cluster.console.served_site import ALLOWED_ORIGIN, served_site
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 TEXT = "/api/v1/text"
 JSON = {"Content-Type": "application/json"}

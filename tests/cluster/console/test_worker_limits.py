@@ -12,7 +12,7 @@ from ottla.cluster.console.worker_process import REQUESTS_MAX, ConsoleWorker, Wo
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata_cache import MetadataCache
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_one_user_leaves_room_in_the_worker_for_others(monkeypatch: pytest.MonkeyPatch) -> None:

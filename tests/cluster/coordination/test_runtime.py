@@ -13,8 +13,8 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
 from ottla.lab.loop import simulate
-from tests.clocks import LoopSetClock
 from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica
+from tests.support.clocks import LoopSetClock
 
 TOPIC = "__numbers"
 ONE = {0: PartitionRegistration(replicas=(1,), isr=(1,), leader=1)}

@@ -5,9 +5,9 @@ import sys
 
 import pytest
 
-from ottla.clock import real_time
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.listeners.kafka.request import long_lists
+from ottla.common.clock import real_time
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 
 

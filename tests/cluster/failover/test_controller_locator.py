@@ -10,7 +10,7 @@ from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.requests import DeleteTopics
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 
 @pytest.mark.parametrize(

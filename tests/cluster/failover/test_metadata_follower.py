@@ -21,9 +21,9 @@ from ottla.kraft.metadata.records import CLUSTER, ConfigResource, ResourceType, 
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
-from tests.clocks import SetClock
 from tests.cluster.replication.harness import T0, Harness, led_by
 from tests.cluster.replication.replicas import TOPIC_ID, disk
+from tests.support.clocks import SetClock
 
 NEW_ID = UUID(int=8)
 TOPIC = ConfigResource(ResourceType.TOPIC, "t")

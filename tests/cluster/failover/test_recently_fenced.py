@@ -11,8 +11,8 @@ from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.kraft.metadata.image import EMPTY_IMAGE, BrokerRegistration, MetadataImage
 from ottla.kraft.metadata.records import BrokerEndpoint
 from ottla.wire.messages.metadata import MetadataRequest
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 
 def image(**fenced: bool) -> MetadataImage:

@@ -17,10 +17,10 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, PartitionRegi
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.loop import simulate
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
-from tests.clocks import SetClock
 from tests.cluster.groups.consumer.harness import topic_id
 from tests.cluster.replication.replicas import TOPIC_ID, flush, lead, replica
 from tests.storage.batches import NOW_MS
+from tests.support.clocks import SetClock
 
 G = "g"
 ONE = {0: PartitionRegistration(replicas=(1,), isr=(1,), leader=1)}

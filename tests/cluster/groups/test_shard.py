@@ -20,10 +20,10 @@ from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
 from ottla.wire.messages.offset_commit import OffsetCommitRequest
 from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupRequestAssignment
-from tests.clocks import LoopSetClock
 from tests.cluster.groups.consumer.harness import CALLER, G, Harness, SeesAllTopics, first_heartbeat, heartbeat
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.storage.batches import NOW_MS
+from tests.support.clocks import LoopSetClock
 
 SESSION_MS = 10_000
 OLD_CLIENT = MemberClient("old", "/127.0.0.1", knows_member_id_required=False)

@@ -8,8 +8,8 @@ from ottla.cluster.host.layout import node_configs
 from ottla.cluster.settings.endpoints import advertised, control_port, listeners
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.cluster.settings.security_protocols import security_protocols
-from ottla.node_ids import NODES_PER_HOST_MAX, host_node_ids
-from tests.tracked import ROOT
+from ottla.common.node_ids import NODES_PER_HOST_MAX, host_node_ids
+from tests.support.tracked import ROOT
 
 HOST = NodeConfig(
     node_id=2,

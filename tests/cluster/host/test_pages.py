@@ -12,8 +12,8 @@ from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpRespo
 from ottla.cluster.node.metrics_pages import MetricsPage
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
+from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, one
 from ottla.lab.loop import simulate
-from ottla.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, one
 
 
 class _Node:

@@ -6,8 +6,8 @@ from ottla.cluster.services import quota_buckets as module
 from ottla.cluster.services.quota_buckets import BURST_S, ClientQuotas, throttle_ms
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, CONSUMER_BYTE_RATE, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 RATE = 100.0
 FREE = int(RATE * BURST_S)

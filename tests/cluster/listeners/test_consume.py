@@ -15,7 +15,7 @@ from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.lab.loop import simulate
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 BEGIN_S = 1000.0
 """The time at which a simulation starts."""

@@ -15,7 +15,7 @@ from ottla.cluster.listeners.kafka.fetch_sessions import (
     RequestedPartition,
     SentPartition,
 )
-from tests.clocks import SetClock
+from tests.support.clocks import SetClock
 
 HERE = RequestedPartition(0, -1, 1000)
 

@@ -11,17 +11,17 @@ from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.produce import MAX_RECORDS_PER_STEP, GrpcProduce
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.produce import MAX_PARTITIONS_PER_STEP, ProduceService
-from ottla.cpu_threads import CPU_THREADS
+from ottla.common.cpu_threads import CPU_THREADS
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.records.buffer import Buffer
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.served import Served
 from tests.cluster.services.test_fetch import leading
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 
 def lookup(_topic: str, _index: int) -> Partition:

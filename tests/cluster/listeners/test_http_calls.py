@@ -25,9 +25,9 @@ from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.v1 import messaging_pb2 as pb
-from tests.clocks import skip_loop_time
 from tests.cluster.listeners.test_http_listener import answers
-from tests.timeouts import LIMIT_S
+from tests.support.clocks import skip_loop_time
+from tests.support.timeouts import LIMIT_S
 
 PUBLISH = "/ottla.v1.MessagingService/Publish"
 JSON = {"Content-Type": "application/json"}

@@ -13,7 +13,7 @@ from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.settings.endpoints import Endpoint
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 GET = b"GET /page?a=1 HTTP/1.1\r\nHost: localhost\r\n\r\n"
 

@@ -10,7 +10,6 @@ from unittest.mock import Mock
 
 import pytest
 
-from ottla.clock import Clock
 from ottla.cluster.errors import UnknownTopicOrPartitionError
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.apis.fetch import KafkaFetch
@@ -24,6 +23,7 @@ from ottla.cluster.services.fetch import FetchService
 from ottla.cluster.services.produce import ProduceService
 from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.settings.endpoints import Endpoint
+from ottla.common.clock import Clock
 from ottla.kraft.metadata.client_quotas import CLIENT_ID, PRODUCER_BYTE_RATE, entity
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import QuotaEntity
@@ -35,9 +35,9 @@ from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupResponse
 from ottla.wire.messages.leave_group import LeaveGroupRequest, LeaveGroupResponse
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
-from tests.clocks import LoopSetClock, SetClock
 from tests.cluster.served import Served
-from tests.timeouts import LIMIT_S
+from tests.support.clocks import LoopSetClock, SetClock
+from tests.support.timeouts import LIMIT_S
 
 LENGTH = struct.Struct(">i")
 

@@ -29,9 +29,9 @@ from ottla.wire.messages.leave_group import LeaveGroupRequest
 from ottla.wire.messages.list_groups import ListGroupsRequest
 from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
 from ottla.wire.messages.sync_group import SyncGroupRequest
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, assigned, first_heartbeat, heartbeat, topic_id
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 IMAGE_OFFSET = 42
 

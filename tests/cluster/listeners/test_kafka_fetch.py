@@ -24,11 +24,11 @@ from ottla.storage.append_times import AppendTimes
 from ottla.storage.log_config import LogConfig
 from ottla.wire.codec import decode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
-from tests.callers import ANYBODY
-from tests.clocks import LoopSetClock
 from tests.cluster.replication.replicas import append, lead, replica
 from tests.cluster.services.test_fetch import handler, leading
 from tests.storage.batches import NOW_MS, batch
+from tests.support.callers import ANYBODY
+from tests.support.clocks import LoopSetClock
 
 MIB = 1 << 20
 

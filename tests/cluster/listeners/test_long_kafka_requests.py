@@ -49,8 +49,8 @@ from ottla.wire.messages.offset_for_leader_epoch import (
     OffsetForLeaderTopic,
 )
 from ottla.wire.schema import Request, Response
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 VERSION = 5
 MANY = 10

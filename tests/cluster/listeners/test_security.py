@@ -14,7 +14,7 @@ from ottla.wire.messages.delete_acls import DeleteAclsFilter, DeleteAclsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.sasl_authenticate import SaslAuthenticateRequest
 from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 CLIENT = Client(ANYBODY, 0)
 

@@ -21,10 +21,10 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
-from tests.callers import ANYBODY
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
 from tests.cluster.services.test_fetch import leading
+from tests.support.callers import ANYBODY
 
 QUIET = pb.StreamFetchResponse()
 

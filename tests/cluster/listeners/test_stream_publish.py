@@ -14,8 +14,8 @@ from ottla.cluster.messaging.publishing.rounds import Outcome
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 COMMIT_S = 0.01
 

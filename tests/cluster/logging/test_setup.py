@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 # Mimics how grpc.aio logs a handler's exception, and its own exception when the client of a response is gone.
 SAYS = """

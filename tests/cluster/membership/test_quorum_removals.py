@@ -12,7 +12,7 @@ from ottla.cluster.peers.rpc import PeerRpc
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.raft.membership import ChangeKind, Member, MembershipChange
 from ottla.lab.loop import simulate
-from tests.clocks import LoopSetClock
+from tests.support.clocks import LoopSetClock
 
 
 def remove(

@@ -19,7 +19,7 @@ from ottla.kraft.raft.progress import ReplicationState
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import FollowerStatus, RaftStatus
 from ottla.lab.loop import simulate
-from tests.clocks import SetClock
+from tests.support.clocks import SetClock
 
 MEMBERS = (
     Member(1, "node1:9190"),

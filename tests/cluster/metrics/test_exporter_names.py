@@ -5,8 +5,8 @@ from uuid import UUID
 
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, GroupLag, PartitionOffsets
 from ottla.cluster.metrics.exporter_names import families
+from ottla.common.prometheus import SERIES_MAX, render
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration, TopicImage
-from ottla.prometheus import SERIES_MAX, render
 
 
 def facts(partitions: int, *groups: CoordinatedGroup) -> ClusterFacts:

@@ -11,13 +11,13 @@ from ottla.cluster.metrics.cluster_facts import ClusterFacts
 from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI, MetricSpelling
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, QuorumFacts, ReplicaCounts, ReplicaFacts
 from ottla.cluster.metrics.process import ProcessFacts
-from ottla.histogram import Durations
+from ottla.common.histogram import Durations
+from ottla.common.prometheus import render
 from ottla.kraft.metadata.degradation import Degradation, Reason
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.raft.membership import Member
 from ottla.kraft.raft.ready import Role
 from ottla.kraft.raft.status import RaftStatus
-from ottla.prometheus import render
 
 
 def facts(*, is_controller: bool = False) -> NodeSnapshot:

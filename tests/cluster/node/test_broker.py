@@ -18,9 +18,9 @@ from ottla.kraft.metadata.requests import CreateTopics, DeleteTopics, NewTopic
 from ottla.kraft.raft.ready import Role
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SYNC_SECONDS, SimCluster, until
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, controller_id, create_topic, leader_id
 from tests.storage.batches import batch
+from tests.support.callers import ANYBODY
 
 Work = Callable[[SimCluster], Awaitable[None]]
 

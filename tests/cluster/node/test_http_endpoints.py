@@ -6,7 +6,7 @@ from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 async def ask(port: int, path: str, host: str, origin: str = "") -> bytes:

@@ -17,7 +17,7 @@ from ottla.local.ports import free_base_port
 from ottla.storage import checkpoint
 from ottla.storage.log_directory import CLEAN_FILE, META_FILE
 from ottla.v1.admin_pb2 import ACL_RESOURCE_TYPE_CLUSTER
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 LOGINS = "listener.security.protocol.map=KAFKA:SASL_PLAINTEXT"
 AUTHORIZER = "authorizer.class.name=standard"

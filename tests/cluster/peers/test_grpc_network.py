@@ -15,7 +15,7 @@ from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, Pee
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
 

@@ -16,7 +16,7 @@ from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.peers.request_stream import REQUEST_BYTES_MAX
 from ottla.cluster.peers.tcp_streams import TcpStream, TcpStreams
 from ottla.local.ports import free_base_port
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
 

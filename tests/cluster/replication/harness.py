@@ -16,9 +16,9 @@ from ottla.lab.disk import SimDisk
 from ottla.lab.sim_cluster import until
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
-from tests.clocks import LoopSetClock
 from tests.cluster.replication.replicas import TOPIC_ID, Pipe, pipes
 from tests.storage.batches import NOW_MS
+from tests.support.clocks import LoopSetClock
 
 T0 = TopicIdPartition(TOPIC_ID, 0)
 

@@ -12,8 +12,8 @@ from ottla.cluster.replication.replication_quota import ReplicationQuota
 from ottla.lab.disk import SimDisk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from tests.clocks import LoopSetClock
 from tests.storage.batches import NOW_MS, batch
+from tests.support.clocks import LoopSetClock
 
 TOPIC_ID = UUID(int=7)
 

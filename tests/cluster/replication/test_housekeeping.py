@@ -16,9 +16,9 @@ from ottla.records.stream import decode_batches
 from ottla.storage.compaction.compactor import NOTHING, CompactionResult
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers import request_ids
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
+from tests.support.clocks import SetClock
 
 HOUR_MS = 3_600_000
 

@@ -10,8 +10,8 @@ from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import append, lead, replica
+from tests.support.clocks import SetClock
 
 Answer = ErrorCode | None
 

@@ -17,9 +17,9 @@ from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.stream import batch_count
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
 from tests.storage.batches import NOW_MS, batch, state_of
+from tests.support.clocks import SetClock
 
 
 def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0) -> Subscribe:

@@ -18,9 +18,9 @@ from ottla.lab.sim_cluster import until
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_truncation import TruncationPlan
 from ottla.storage.partition_log import PartitionLog
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import Led, Pipe, append, disk, flush, lead, pipes, quota, replica
 from tests.storage.batches import NOW_MS, batch, batches_of, values_of
+from tests.support.clocks import SetClock
 
 
 class Pair:

@@ -14,7 +14,7 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import QuotaPart
 from ottla.kraft.metadata.replies import AlteredQuota, ClientQuotasAltered
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 RATE = {PRODUCER_BYTE_RATE: 1.0}
 ENTITIES: tuple[Mapping[str, str | None], ...] = (

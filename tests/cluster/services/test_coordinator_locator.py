@@ -15,8 +15,8 @@ from ottla.kraft.metadata.replies import Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
 from tests.kraft.metadata.lab import Lab
+from tests.support.callers import ANYBODY
 
 STATIC = {"offsets.topic.num.partitions": "7", "offsets.topic.segment.bytes": "12345"}
 

@@ -14,10 +14,10 @@ from ottla.lab.loop import simulate
 from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
-from tests.callers import ANYBODY
 from tests.cluster.replication.replicas import append, disk, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS
+from tests.support.callers import ANYBODY
 
 
 def leading(on: SimDisk | None = None) -> Partition:

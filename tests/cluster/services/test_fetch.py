@@ -23,10 +23,10 @@ from ottla.storage.errors import OffsetOutOfRangeError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.segment import READ_BATCHES_MAX, READ_BYTES_MAX
-from tests.callers import ANYBODY
 from tests.cluster.replication.replicas import append, flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, run
+from tests.support.callers import ANYBODY
 
 
 def leading(index: int = 0, *sizes: int) -> Partition:

@@ -20,9 +20,9 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.groups.consumer.harness import G, Harness
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 A_PART = 500
 MANY = 2 * A_PART + 1

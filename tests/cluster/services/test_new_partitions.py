@@ -15,8 +15,8 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.storage.errors import DiskFullError
 from ottla.storage.log_directory import LogDirectory
-from tests.callers import ANYBODY
 from tests.simulation.one_partition import batch
+from tests.support.callers import ANYBODY
 
 REQUEST = [PartitionBatches("new", 0, batch(b"first"))]
 

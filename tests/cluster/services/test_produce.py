@@ -35,11 +35,11 @@ from ottla.records.record import BatchBuilder
 from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers.errors import OutOfOrderSequenceError
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, values_of
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 
 def handler(*partitions: Partition) -> ProduceService:

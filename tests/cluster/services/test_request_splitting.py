@@ -8,13 +8,13 @@ import pytest
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.request_splitting import A_PART
-from ottla.interleaving import INTERLEAVING
+from ottla.common.interleaving import INTERLEAVING
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.kraft.metadata.replies import CreatedTopic, Done, Reply, TopicsCreated
 from ottla.kraft.metadata.requests import ControllerRequest, CreatePartitions, CreateTopics, ElectLeaders, NewTopic
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 
 class Controller:

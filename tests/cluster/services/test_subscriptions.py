@@ -6,10 +6,10 @@ from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.fetch import FetchPosition, FetchService
 from ottla.cluster.services.subscriptions import FetchSubscriptions
-from tests.callers import ANYBODY
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
 from tests.cluster.services.test_fetch import at, leading
+from tests.support.callers import ANYBODY
 
 
 class Harness:

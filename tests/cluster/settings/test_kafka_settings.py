@@ -7,8 +7,8 @@ import pytest
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.settings.node_config import known_keys, load
 from ottla.cluster.settings.security_protocols import security_protocols
+from ottla.common.properties import parse_properties
 from ottla.kraft.metadata.kafka_settings import OTHER_SPELLINGS, is_ignored, refusal_reason
-from ottla.properties import parse_properties
 
 KAFKA_DEFAULTS = parse_properties(Path(__file__).with_name("kafka_broker_settings.properties").read_text("utf-8"))
 

@@ -16,7 +16,7 @@ from ottla.cluster.settings.sources import from_file
 from ottla.storage.log_directory import LogDirectory
 from ottla.storage.real_disk import RealDisk
 from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 NODE = combined_node(2, 39092)
 ADDED = "GRPC://127.0.0.1:9090,HTTP://127.0.0.1:8080"

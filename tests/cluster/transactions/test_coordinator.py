@@ -23,7 +23,7 @@ from ottla.cluster.transactions.requests import (
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.log_config import LogConfig
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 TIMEOUT_MS = 1000
 

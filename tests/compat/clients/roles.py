@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.compat.clients import programs
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 EARLIEST = -2
 TOOLCHAINS = {

@@ -14,7 +14,7 @@ from tests.compat.clients.awkward_logs import Log
 from tests.compat.clients.roles import Client, Role, playing
 from tests.compat.target import Target
 from tests.integration.conftest import running
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.level("nightly")
 

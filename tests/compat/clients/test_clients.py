@@ -15,7 +15,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import AT_LEAST_ONCE, BUILDERS, EVERYTHING, FAILOVER, built, python, run, with_needs
 from tests.compat.target import Target
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SETTINGS = {"group.initial.rebalance.delay.ms": "0"}
 IN_HERE = ["confluent", "kafka_python", "aio", "faststream_"]

@@ -21,7 +21,7 @@ from tests.compat.clients.programs import HERE, java
 from tests.compat.clients.test_clients import Cluster, cluster
 from tests.compat.read_scenarios import offsets
 from tests.compat.target import Target
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 __all__ = ["cluster"]
 

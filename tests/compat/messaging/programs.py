@@ -11,8 +11,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.compat.clients.programs import BUILD_S, fetch
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT, tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT, tracked
 
 EXAMPLES = ROOT / "examples/grpc"
 GUIDE, REFERENCE = ROOT / "docs/guides/grpc.md", ROOT / "docs/reference/grpc.md"

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.clients.programs import BUILD_S
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go", "linux")]
 

@@ -29,7 +29,7 @@ from tests.compat.messaging.programs import (
 )
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -23,8 +23,8 @@ from tests.compat.messaging.programs import GROUP, Programs, Worker, build, numb
 from tests.compat.messaging.test_load_balancers import shown
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import running
-from tests.seeds import scaled
-from tests.timeouts import LIMIT_S
+from tests.support.seeds import scaled
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node", "java")]
 

@@ -20,8 +20,8 @@ from tests.compat.clients.programs import go
 from tests.compat.messaging.programs import EXAMPLES, GUIDE, REFERENCE, blocks
 from tests.compat.messaging.stopping_server import stopping_server
 from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("go")]
 

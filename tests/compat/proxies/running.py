@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.compat.clients.programs import tool
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SILENCE_S = 12
 """The proxies' idle timeout. It is longer than the ten seconds after which an idle stream sends a heartbeat."""

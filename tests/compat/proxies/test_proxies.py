@@ -21,7 +21,7 @@ from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import ROOT, fetch, go, node
 from tests.compat.messaging.programs import EXAMPLES
 from tests.compat.proxies.running import running
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node")]
 

@@ -26,7 +26,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import java
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("java")]
 

@@ -15,7 +15,7 @@ from ottla.client.producer import Producer
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import go, java
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -21,7 +21,7 @@ from tests.compat.target import Target
 from tests.compat.transaction import Producer
 from tests.compat.transaction_scenarios import read
 from tests.integration.operations.commands import ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 __all__ = ["cluster"]
 

@@ -27,7 +27,7 @@ from tests.compat.target import CLOSED, ClosedError, Target, code
 from tests.compat.transaction import Producer
 from tests.compat.versions.requests import Names, build, strings, variants
 from tests.ottla.wire.samples import messages
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 RECORDED = Path(__file__).with_name("kafka.json")
 SETTINGS = {

@@ -15,7 +15,7 @@ from ottla.cluster.listeners.grpc.request_memory import RequestMemory
 from ottla.cluster.listeners.grpc.server import GrpcListener
 from ottla.cluster.node.node import Node
 from ottla.cluster.settings.node_config import load
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SETTINGS = (
     "listeners=GRPC://127.0.0.1:0,PEER://127.0.0.1:0",

@@ -4,7 +4,7 @@ import asyncio
 import itertools
 
 from ottla import Admin, Consumer, Producer, TopicPartition
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 TOPIC = "honest"
 PAUSE_S = 0.02

@@ -17,7 +17,7 @@ from ottla import Consumer
 from ottla.client.errors import RecordTooLargeError
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 FORKED = """
 import os, sys, ottla.sync

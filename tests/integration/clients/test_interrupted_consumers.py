@@ -10,7 +10,7 @@ import pytest
 from ottla import Admin, Consumer, OffsetAndMetadata, TopicPartition
 from ottla.local.cluster import LocalCluster
 from tests.integration.groups_lab import filled, quick_cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 
@@ -74,7 +74,7 @@ asyncio.run(main())
 BLOCKING = """
 import os, signal, sys, threading, time
 from ottla import sync
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 signal.signal(signal.SIGINT, signal.default_int_handler)
 def interrupt():
     membership, looks = consumer._client._group.membership, 0

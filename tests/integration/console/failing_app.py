@@ -13,7 +13,7 @@ from typing import Any
 import ottla
 from ottla.lab.waiting import ConditionWait
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class FailingApp:

@@ -14,7 +14,7 @@ from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
 from ottla.v1 import log_pb2 as pb
 from ottla.v1 import log_pb2_grpc
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def batch_of(values: Iterable[bytes], first_ms: int, compression: Compression = Compression.NONE) -> bytes:
@@ -54,6 +54,6 @@ def worker_ids(node: LocalNode) -> list[int]:
     for folder in Path("/proc").glob("[0-9]*"):
         with suppress(OSError):
             is_child = f"\nPPid:\t{parent}\n" in (folder / "status").read_text(errors="replace")
-            if is_child and b"ottla.console" in (folder / "cmdline").read_bytes():
+            if is_child and b"ottla.console_worker" in (folder / "cmdline").read_bytes():
                 found.append(int(folder.name))
     return found

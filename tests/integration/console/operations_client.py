@@ -18,7 +18,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Producer
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 
 class OperationAnswer(NamedTuple):

@@ -21,7 +21,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.console import shop
 from tests.integration.console.tab import ConsoleTab, launched_browser
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 PAGES = {
     "overview": "/",

@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Admin
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 PASSWORD = "correct horse battery"
 READ_ONLY_NODE = 3

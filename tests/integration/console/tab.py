@@ -9,7 +9,7 @@ from typing import Literal
 from playwright.sync_api import Browser, ConsoleMessage, Request, expect, sync_playwright
 
 from tests.needs import find_chromium
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 AXE = Path(__file__).parent / "axe" / "axe.min.js"
 TIMEOUT_MS = LIMIT_S * 1000

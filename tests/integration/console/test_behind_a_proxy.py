@@ -15,8 +15,8 @@ from ottla.sync import Admin, Consumer, Producer
 from tests.compat.proxies.running import running as running_proxy
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
-from tests.timeouts import LONG_LEASE
-from tests.tracked import ROOT
+from tests.support.timeouts import LONG_LEASE
+from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 

@@ -21,7 +21,7 @@ from tests.cluster.security.authorization.test_denial_matrix import fill
 from tests.integration.console.failing_app import running_app
 from tests.integration.console.operations_client import OperationAnswer, OperationsClient, running_secure_node
 from tests.integration.console.route_samples import sample_request
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -18,7 +18,7 @@ from urllib.request import urlopen
 import pytest
 
 from ottla.lab.waiting import ConditionWait
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

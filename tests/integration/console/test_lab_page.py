@@ -19,7 +19,7 @@ from ottla.local.processes import has_ended
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 

@@ -24,7 +24,7 @@ from ottla.sync import Admin, Consumer, Producer
 from tests.integration.console.message_data import append_batches, batch_of, stream_events
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.node_logs import assert_quiet
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = pytest.mark.level("nightly")
 

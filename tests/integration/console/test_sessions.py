@@ -15,7 +15,7 @@ from tests.integration.console.route_samples import sample_request
 from tests.integration.console.secure_console import PASSWORD, READ_ONLY_NODE, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -21,7 +21,7 @@ from ottla.v1 import admin_pb2 as pb
 from tests.integration.console.secure_console import PASSWORD, SecureConsole, running_secure_console
 from tests.integration.console.tab import ConsoleTab
 from tests.integration.console.threads import run_in_thread
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

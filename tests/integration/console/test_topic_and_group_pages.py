@@ -17,7 +17,7 @@ from ottla.v1 import admin_pb2
 from tests.integration.conftest import running
 from tests.integration.console.failing_app import running_app
 from tests.integration.console.tab import TIME_ZONE, ConsoleTab
-from tests.timeouts import LONG_LEASE
+from tests.support.timeouts import LONG_LEASE
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 

@@ -10,7 +10,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.sync import Admin, Consumer, Producer
 from tests.integration.conftest import running
 from tests.integration.console.tab import ConsoleTab
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("chromium")]
 

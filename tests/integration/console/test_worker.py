@@ -18,8 +18,8 @@ from ottla.cluster.console.worker_protocol import NodeCertificate, PeerAccess, P
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.security.caller import CALLER_KEY, THIS_BROKER, Caller
 from ottla.cluster.settings.node_config import load
-from ottla.console.forwarding import ForwardingChannels, PeerConnections
-from ottla.console.messages.search_operations import READERS_PER_CALLER_MAX
+from ottla.console_worker.forwarding import ForwardingChannels, PeerConnections
+from ottla.console_worker.messages.search_operations import READERS_PER_CALLER_MAX
 from ottla.lab.waiting import ConditionWait
 from ottla.sync import Producer
 from ottla.v1 import admin_pb2 as pb
@@ -27,7 +27,7 @@ from ottla.v1 import admin_pb2_grpc
 from tests.integration.console.message_data import stream_events, worker_ids
 from tests.integration.console.secure_console import SecureConsole, running_secure_console
 from tests.integration.console.threads import run_in_thread
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -19,7 +19,7 @@ from tests.integration.day.books import Books, differences
 from tests.integration.day.machines import WORKERS, Machine, Program, release
 from tests.integration.day.timeline import Timeline
 from tests.ottla.database.postgres import Postgres
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 DAY_S = 600.0
 CHECK_S, OUTAGE_S, BAD_RELEASE_S = 90.0, 180.0, 45.0

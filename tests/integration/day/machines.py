@@ -10,8 +10,8 @@ import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 EXAMPLE = ROOT / "examples" / "shop"
 WORKERS = 2

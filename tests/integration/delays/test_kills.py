@@ -14,7 +14,7 @@ from ottla.cluster.coordination.placement import partition_for
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -29,7 +29,7 @@ from ottla.sync import Admin, Consumer
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from ottla.v1 import messaging_pb2_grpc as rpc
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 DURATION_S = float(os.environ.get("OTTLA_TEST_ENDURANCE_S", "600"))
 FIRST_S = min(60.0, DURATION_S / 4)

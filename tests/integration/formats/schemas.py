@@ -14,7 +14,7 @@ import msgspec
 from msgspec import inspect
 
 from ottla.cluster.peers.rpc import RpcMethod
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 FOLDER = Path(__file__).parent
 OPTIONAL = " (optional)"

@@ -15,7 +15,7 @@ from tests.integration.conftest import running
 from tests.integration.formats import contents
 from tests.integration.groups_lab import until
 from tests.integration.operations.commands import ottla as command
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 

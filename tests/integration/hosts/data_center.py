@@ -14,8 +14,8 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.needs import find_cgroup_root
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT, copy_tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT, copy_tracked
 
 NODE_IDS = (1, 2, 3)
 SUBNET = "10.214.0"

@@ -24,8 +24,8 @@ from tests.integration.kubernetes.volumes import Volumes
 from tests.integration.node_logs import assert_quiet
 from tests.integration.own_network import in_own_network
 from tests.needs import find_program
-from tests.timeouts import LIMIT_S, LONG_LEASE
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.tracked import ROOT
 
 PAGES = (ROOT / "docs/guides/kubernetes.md", ROOT / "docs/guides/operations/kubernetes.md")
 MANIFESTS = "deploy/kubernetes"

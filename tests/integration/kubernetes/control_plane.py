@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 
 from tests.integration.kubernetes.pod_spec import Resource
 from tests.needs import find_program
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SERVER = "https://127.0.0.1:6443"
 TOKEN = "test"

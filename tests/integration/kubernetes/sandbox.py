@@ -14,7 +14,7 @@ from pathlib import Path
 from tests.integration.kubernetes.control_plane import NAMESPACE
 from tests.integration.kubernetes.pod_spec import Resource
 from tests.integration.own_network import INSIDE, SUBNET
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 GATEWAY = f"{SUBNET}.254"
 """The address of the test, the kubelet and the DNS server."""

@@ -20,7 +20,7 @@ from tests.integration.kubernetes.pod_spec import (
     ports_of,
 )
 from tests.needs import find_program
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("ci"), pytest.mark.needs("kubectl")]
 

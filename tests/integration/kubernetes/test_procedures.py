@@ -22,7 +22,7 @@ from tests.integration.kubernetes.control_plane import CORE, wait_until
 from tests.integration.kubernetes.kubelet import BROKEN_TAG, MACHINES
 from tests.integration.kubernetes.volumes import CLAIMS
 from tests.integration.load import Load
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("kubernetes", "network-namespaces")]
 

@@ -9,7 +9,7 @@ from typing import Any
 import grpc
 
 from ottla.v1 import messaging_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class Stream:

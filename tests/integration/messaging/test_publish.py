@@ -20,7 +20,7 @@ from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 AGAIN = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.CANCELLED)
 """A gRPC server that shuts down returns CANCELLED for calls that it has not started to handle."""

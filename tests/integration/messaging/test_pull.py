@@ -13,7 +13,7 @@ from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SHORT_MS = 300
 TOO_MANY = 100

@@ -12,7 +12,7 @@ from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from tests.integration.messaging.grpc_consumer import Stream
 from tests.integration.messaging.test_pull import publish, pull, texts
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_groups_whose_retry_logs_differ_only_in_dot_and_underscore(

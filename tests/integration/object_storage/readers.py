@@ -12,7 +12,7 @@ from zlib import crc32
 from confluent_kafka import Consumer, TopicPartition
 
 from tests.compat.clients import programs
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 POLL_MS = 200
 SETTINGS = {"isolation.level": "read_committed", "enable.auto.commit": "false", "max.partition.fetch.bytes": "200000"}

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ottla.testing import Cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("seaweedfs")]
 

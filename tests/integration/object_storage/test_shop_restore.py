@@ -28,7 +28,7 @@ from tests.integration.node_logs import assert_quiet
 from tests.integration.object_storage.readers import JavaReader, LibrdkafkaReader, Reader, RecordDigest, expect_records
 from tests.integration.operations.commands import ottla as run_ottla
 from tests.ottla.database.postgres import Postgres
-from tests.timeouts import LIMIT_S, LONG_LEASE
+from tests.support.timeouts import LIMIT_S, LONG_LEASE
 
 pytestmark = [
     pytest.mark.level("nightly"),

@@ -19,7 +19,7 @@ from tests.compat.clients.programs import with_needs
 from tests.integration.conftest import running
 from tests.integration.forked_hosts import until
 from tests.integration.object_storage.readers import JavaReader, LibrdkafkaReader, Reader, RecordDigest, expect_records
-from tests.timeouts import LONG_LEASE
+from tests.support.timeouts import LONG_LEASE
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("seaweedfs"), pytest.mark.timeout(600)]
 

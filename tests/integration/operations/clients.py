@@ -8,7 +8,7 @@ import confluent_kafka
 
 from ottla import Admin
 from tests.integration.load import Load, full_isr, leader
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 RATE = 100
 TOPIC = "orders"

@@ -6,7 +6,7 @@ import sys
 import time
 
 from ottla.local.cluster import LocalCluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def ottla(cluster: LocalCluster, line: str) -> str:

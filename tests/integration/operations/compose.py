@@ -12,7 +12,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from tests.needs import succeeds
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 ROOT = Path(__file__).parents[3]
 COMMAND_S = 600

@@ -21,7 +21,7 @@ from ottla.wire.codec import encode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchTopic
 from tests.integration.load import full_isr, leader
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 

@@ -8,7 +8,7 @@ import confluent_kafka
 import pytest
 
 from tests.integration.operations.compose import ROOT, Compose, removed_afterwards
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 

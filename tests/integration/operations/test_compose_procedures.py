@@ -10,7 +10,7 @@ import pytest
 
 from tests.integration.operations.clients import working
 from tests.integration.operations.compose import ROOT, Compose, docker, removed_afterwards
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(1500)]
 

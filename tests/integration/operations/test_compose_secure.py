@@ -18,7 +18,7 @@ import ottla
 import ottla.sync
 from tests.integration.groups_lab import until
 from tests.integration.operations.compose import ROOT, Compose, removed_afterwards
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2"), pytest.mark.timeout(900)]
 

@@ -12,7 +12,7 @@ from testcontainers.core.network import Network
 import ottla.sync
 from ottla.testing import OttlaContainer
 from tests.integration.operations.compose import Compose, build, docker
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker"), pytest.mark.timeout(900)]
 

@@ -13,7 +13,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
 from ottla.local.ports import free_base_port
 from tests.integration.operations.commands import ottla, until_ottla_says
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

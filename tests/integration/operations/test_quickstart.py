@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.operations.compose import COMMAND_S, alone
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT, copy_tracked
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT, copy_tracked
 
 PAGE = (ROOT / "docs/start/quickstart.md").read_text("utf-8")
 STEPS = [

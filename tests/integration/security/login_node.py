@@ -13,13 +13,13 @@ from typer.testing import CliRunner
 
 from ottla import ClientConfig
 from ottla.cli.main.program import app
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.lab.waiting import ConditionWait
 from ottla.local.layout import HTTP_OFFSET
-from tests.certificates import client_context
 from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, token, write_key_set
 from tests.integration.security.tls_cluster import TlsCluster, write_toml
-from tests.timeouts import LIMIT_S
+from tests.support.certificates import client_context
+from tests.support.timeouts import LIMIT_S
 
 CANARY = "c4nary"
 """Every password of these tests contains it."""

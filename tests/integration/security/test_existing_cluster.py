@@ -11,7 +11,7 @@ from typer.testing import CliRunner
 from ottla.cli.main.program import app
 from tests.integration.security.login_node import LoginNode
 from tests.integration.security.tls_cluster import write_toml
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -19,7 +19,7 @@ from tests.cluster.security.authentication.logins_lab import basic
 from tests.integration.node_logs import assert_quiet
 from tests.integration.security.login_node import ADMIN_PASSWORD, CANARY, LoginNode
 from tests.integration.security.tls_cluster import write_toml
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -19,8 +19,8 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
 from tests.integration.test_monitoring import Prometheus
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -8,7 +8,7 @@ from ottla.cluster.peers.network import Peer, TrafficClass
 from ottla.cluster.peers.node_network import NodeNetwork
 from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.passwords import PasswordVerifier
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

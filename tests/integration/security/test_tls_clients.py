@@ -14,9 +14,9 @@ import ottla.sync
 from ottla.cli.main.program import app
 from ottla.client.cluster_view import ClusterView
 from ottla.client.liveness.blocked_heartbeats import BlockedHeartbeats
-from tests.certificates import new_certificates
 from tests.integration.security.tls_cluster import MUTUAL_TLS, TlsCluster, write_toml
-from tests.timeouts import LIMIT_S
+from tests.support.certificates import new_certificates
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -14,9 +14,9 @@ import pytest
 from ottla import Admin, ClientConfig, Consumer, Producer
 from ottla.certificates.peer_names import PeerName
 from ottla.local import processes
-from tests.certificates import certificate_in, client_context
 from tests.integration.security.tls_cluster import MUTUAL_TLS, TLS_FOR_ALL, TLS_FOR_CLIENTS, TlsCluster
-from tests.timeouts import LIMIT_S
+from tests.support.certificates import certificate_in, client_context
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

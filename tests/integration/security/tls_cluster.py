@@ -8,7 +8,7 @@ from ottla import ClientConfig
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import KAFKA_OFFSET
 from ottla.local.ports import free_base_port
-from tests.certificates import new_certificates
+from tests.support.certificates import new_certificates
 
 TLS_FOR_CLIENTS = {"listener.security.protocol.map": "GRPC_TLS:SSL,KAFKA_TLS:SSL"}
 TLS_FOR_ALL = {"listener.security.protocol.map": "GRPC_TLS:SSL,KAFKA_TLS:SSL,PEER:SSL"}

@@ -26,8 +26,8 @@ from ottla.local.ports import free_base_port
 from ottla.records.stream import decode_batches
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -33,7 +33,7 @@ from ottla.kraft.metadata.requests import (
 )
 from tests.kraft.metadata.invariants import check_snapshot
 from tests.kraft.metadata.lab import EVERYBODY, Lab
-from tests.seeds import scaled
+from tests.support.seeds import scaled
 
 NODES = (1, 2, 3, 4, 5)
 nodes = st.sampled_from(NODES)

@@ -35,7 +35,7 @@ from ottla.kraft.metadata.requests import (
     UnregisterBrokerRequest,
 )
 from tests.kraft.metadata.lab import EVERYBODY, Lab
-from tests.seeds import scaled
+from tests.support.seeds import scaled
 
 NODES = (1, 2, 3, 4)
 nodes = st.sampled_from(NODES)

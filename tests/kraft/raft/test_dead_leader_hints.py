@@ -6,7 +6,7 @@ from ottla.kraft.raft.messages import AppendEntries
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 
 @pytest.mark.parametrize("voters", [3, 5])

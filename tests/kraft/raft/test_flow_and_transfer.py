@@ -9,7 +9,7 @@ from ottla.kraft.raft.messages import AppendEntries, AppendEntriesResponse, Requ
 from ottla.kraft.raft.ready import FollowerLostDataFact, Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, only
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 
 def _leading(*voters: int, **settings: Any) -> Bench:

@@ -17,7 +17,7 @@ from ottla.kraft.raft.messages import (
 from ottla.kraft.raft.ready import Role
 from tests.kraft.raft.bench import ELECTION_TIMEOUT_MS, Bench, entries_of, only
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 LINKS_OF_THREE = [(a, b) for a in range(3) for b in range(3) if a != b]
 

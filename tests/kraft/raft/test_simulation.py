@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from tests.kraft.raft.schedules import Act, random_acts
 from tests.kraft.raft.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 ACTS = 80
 SEEDS = 600

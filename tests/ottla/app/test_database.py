@@ -6,7 +6,7 @@ from pathlib import Path
 from ottla import App, DeadLetter
 from ottla.database import Database, DeadLetterTable
 from ottla.lab.cluster import Cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_dead_letters_can_be_asked_for_in_a_database(ottla_cluster: Cluster, tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ import pytest
 
 from ottla import App, DeadLetter, DeadLetters, Exponential, Message, Retry
 from ottla.lab.cluster import Cluster
-from tests.seeds import seeds
-from tests.timeouts import LIMIT_S
+from tests.support.seeds import seeds
+from tests.support.timeouts import LIMIT_S
 
 KEYS, RECORDS = 20, 600
 QUICK = Retry(attempts=1000, backoff=Exponential("20ms", "200ms"), in_memory=2, outage_timeout="0s")

@@ -10,7 +10,7 @@ from ottla import App
 from ottla.app.handlers import handler_threads
 from ottla.app.handlers.handler_threads import run_in_handler_thread
 from ottla.testing import TestApp
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 REQUEST = ContextVar("REQUEST", default="none")
 

@@ -12,7 +12,7 @@ from ottla.retries.core.header_escapes import ESCAPE
 from ottla.retries.core.retry_log_records import PREFIX, RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_topics import DUE
 from ottla.testing import TestApp
-from tests.seeds import scaled
+from tests.support.seeds import scaled
 
 PAYMENT = dead.dead_letter_headers(
     (), dead.RecordOrigin("payments", 0, 0, 0, "shop"), dead.FailureReason("a", "b", "c")

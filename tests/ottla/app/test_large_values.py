@@ -11,7 +11,7 @@ from ottla.app.large_values import LargeValues
 from ottla.client.claim_checks.value_store import ValueStore
 from ottla.client.errors import ClaimCheckError
 from ottla.testing import Cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 LARGE = b"large " * 200_000
 

@@ -26,7 +26,7 @@ from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
 from ottla.testing.memory_cluster import MemoryCluster, MemoryMember
 from tests.ottla.app.harness import Harness, Process, SimMember
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def orders(count: int, partitions: int = 1) -> Harness:

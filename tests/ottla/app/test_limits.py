@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from ottla import App, AppError, Message, Retry, RetryTopics, Router
-from ottla.durations import DurationError
+from ottla.common.durations import DurationError
 from ottla.lab.loop import simulate
 from ottla.retries.core.priority_queue import PriorityQueue
 from ottla.retries.ports import NewRecord

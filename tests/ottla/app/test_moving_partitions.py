@@ -9,7 +9,7 @@ from ottla import App, Message, Producer
 from ottla.client.membership_state import MembershipState
 from ottla.lab.cluster import Cluster
 from ottla.v1 import groups_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_a_partition_moves_while_the_handler_of_another_one_is_running(ottla_cluster: Cluster) -> None:

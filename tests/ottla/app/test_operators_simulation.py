@@ -17,7 +17,7 @@ from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import EXPIRES_S, Process
 from tests.ottla.app.test_hostile_headers import NAMES, VALUES
 from tests.ottla.app.test_simulation import KEYS, LIMIT_S, PARTITIONS, RECORDS, History
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 Position = tuple[int, int]
 """A partition and an offset."""

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

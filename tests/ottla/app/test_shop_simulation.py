@@ -20,7 +20,7 @@ from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from tests.ottla.app.harness import Process
 from tests.ottla.app.shop_database import Order, ShopDatabase
 from tests.ottla.app.workers import Workers
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 PARTITIONS, ORDERS = 2, 25
 CUSTOMERS = ("ann", "bob", "eve", "otto")

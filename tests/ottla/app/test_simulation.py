@@ -17,7 +17,7 @@ from ottla.retries.core.policy import AfterExhaustion, Exponential, Retry
 from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import Process
 from tests.ottla.app.workers import Workers
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 PARTITIONS, RECORDS = 2, 50
 KEYS = (b"a", b"b", b"c", None)

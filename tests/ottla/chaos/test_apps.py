@@ -13,7 +13,7 @@ from ottla.chaos.scenario_files import load_scenario, parse_scenario
 from ottla.chaos.simulation import SimulationResult, simulate_scenario
 from ottla.chaos.targets.hooks import HookTarget
 from ottla.lab.loop import simulate
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("ci")
 

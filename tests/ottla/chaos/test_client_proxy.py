@@ -6,7 +6,7 @@ from contextlib import closing
 from ottla.chaos.targets.client_proxy import ClientProxy
 from ottla.chaos.targets.impairments import CLIENTS, Impairment
 from ottla.lab.sim_cluster import until
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_a_response_is_held_back_and_a_lost_one_closes_the_connection() -> None:

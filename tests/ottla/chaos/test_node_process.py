@@ -7,7 +7,7 @@ import pytest
 
 from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.node_process import ImpairedPlatform, NodeProgress
-from ottla.concurrency import run_until_first_ends
+from ottla.common.concurrency import run_until_first_ends
 from ottla.lab.loop import simulate
 
 

@@ -22,7 +22,7 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.sync import Admin
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

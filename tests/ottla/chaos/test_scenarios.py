@@ -29,7 +29,7 @@ from ottla.chaos.scenario import (
 from ottla.chaos.scenario_files import BUILT_IN, load_scenario, parse_scenario, scenario_text
 from ottla.chaos.targets.hooks import HookTarget
 from ottla.chaos.targets.processes import ProcessTarget
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 
 @pytest.mark.parametrize("name", BUILT_IN)

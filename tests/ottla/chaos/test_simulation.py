@@ -35,7 +35,7 @@ from ottla.chaos.targets.simulated import SimulatedTarget, _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
 from tests.mutants.seeds import known_seeds
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 pytestmark = pytest.mark.level("ci")
 

@@ -16,7 +16,7 @@ from ottla import ClientConfig
 from ottla.cli.main.program import app
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.node_config import load
-from tests.certificates import certificate_in, new_certificates
+from tests.support.certificates import certificate_in, new_certificates
 
 PAGE = (Path(__file__).parents[3] / "docs/guides/tls.md").read_text(encoding="utf-8")
 

@@ -14,7 +14,7 @@ from ottla.client.maintenance import trimming
 from ottla.client.offsets import OffsetAndTime, OffsetSpec
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 

@@ -9,7 +9,7 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from tests.ottla.cli.conftest import Ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

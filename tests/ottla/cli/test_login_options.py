@@ -11,7 +11,7 @@ import pytest
 import typer.main
 
 from ottla.cli.main.program import app
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def _options_by_command(command: Any, name: str = "ottla") -> Iterator[tuple[str, set[str]]]:

@@ -14,7 +14,7 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.errors import LocalClusterError
 from ottla.local.ports import free_base_port
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def ottla(*words: str, stdin: str = "", **environment: str) -> "subprocess.CompletedProcess[str]":

@@ -13,7 +13,7 @@ from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.ottla.cli.conftest import Ottla, Ran
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -16,7 +16,7 @@ from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.local.processes import ProcessState
 from tests.ottla.cli.conftest import Ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
 

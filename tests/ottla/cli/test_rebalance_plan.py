@@ -11,7 +11,7 @@ from ottla.client.maintenance.move_off import moves_off
 from ottla.client.maintenance.rebalance import moves_to_balance
 from ottla.client.maintenance.replica_placement import PlacedPartition, TooFewBrokersError
 from ottla.client.maintenance.replication_factor import moves_to_factor
-from ottla.hosts import NO_HOSTS, Host, Hosts
+from ottla.common.hosts import NO_HOSTS, Host, Hosts
 
 NO_RACKS = dict.fromkeys(range(6), "")
 THREE_HOSTS = Hosts(dict(enumerate("abcabc")))

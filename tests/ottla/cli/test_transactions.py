@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from ottla.client.errors import ClientError
-from ottla.clock import wall_ms
+from ottla.common.clock import wall_ms
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.records.record import BatchBuilder

@@ -9,7 +9,7 @@ from ottla import ClientError, sync
 from ottla.cli.main.program import app
 from ottla.lab.waiting import TimedOutError
 from ottla.testing import Cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_only_committed_records_are_printed_by_default(ottla_cluster: Cluster) -> None:

@@ -26,8 +26,8 @@ from ottla.records.record import Record
 from ottla.retries.core.dead_letter_records import FailureReason, RecordOrigin, dead_letter_headers
 from ottla.retries.core.retry_topics import RetryTopicStep
 from ottla.testing import Cluster
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 LIMIT = 2000
 LARGE = bytes(range(256)) * 20

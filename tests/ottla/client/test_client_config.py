@@ -16,8 +16,8 @@ from ottla.cli.kafka.options import client_config, parser
 from ottla.client.cluster_view import DEFAULT_BOOTSTRAP, ClusterView, addresses_and_config
 from ottla.client.security import client_config as config_module
 from ottla.v1 import admin_pb2
-from tests.certificates import new_certificates
-from tests.timeouts import LIMIT_S
+from tests.support.certificates import new_certificates
+from tests.support.timeouts import LIMIT_S
 
 CANARY = "canary-4711"
 ANNA = {"sasl.username": "anna", "sasl.password": CANARY}

@@ -21,7 +21,7 @@ from ottla.client.membership_state import MemberSettings
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class Coordinator:

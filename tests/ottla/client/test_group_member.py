@@ -18,7 +18,7 @@ from ottla.client.records import OffsetAndMetadata, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.v1 import common_pb2
 from ottla.v1 import groups_pb2 as pb
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 WHERE = TopicPartition("orders", 0)
 SETTINGS = MemberSettings("g", None, "c", "", 10_000, 3_000, 30_000)

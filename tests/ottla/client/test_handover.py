@@ -13,7 +13,7 @@ from ottla.client.blocking.handover import Handover
 from ottla.client.cluster_view import Leader, TopicView
 from ottla.client.errors import BufferFullError, ClientError, ClosedError, UndeliveredError
 from ottla.client.producer import Producer
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 NOWHERE = "127.0.0.1:1"
 # Like ottla.sync: one loop for the life of the process.

@@ -8,7 +8,7 @@ from ottla.v1 import groups_pb2 as pb
 from tests.cluster.groups.consumer.simulation import REBALANCE_MS
 from tests.cluster.groups.consumer.simulation import REQUEST_TIMEOUT_MS as TIMEOUT_MS
 from tests.ottla.client.sdk_group_simulation import SESSION_MS, SdkSimulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 QUIET_MS = SESSION_MS * 3 + REBALANCE_MS + 20 * TIMEOUT_MS

@@ -14,7 +14,7 @@ from uuid import uuid4
 import psycopg
 
 from tests.needs import find_program
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 USERS = ("postgres", "nobody")
 """Users to run the server as if the tests run as root, because PostgreSQL refuses to run as root."""

@@ -27,7 +27,7 @@ from ottla.retries.core.dead_letter_records import (
     decision_headers,
 )
 from tests.ottla.database.postgres import Postgres
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 T = TypeVar("T")
 NOON = datetime(2026, 5, 1, 12, tzinfo=UTC)

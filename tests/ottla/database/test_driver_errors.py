@@ -10,7 +10,7 @@ from ottla.database import Database, DeadLetterTable, Outbox
 from ottla.database.outage import repeat_until_cancelled
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop import simulate
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class CannotConnectNowError(Exception):

@@ -15,7 +15,7 @@ from ottla.database import Database, Inbox, Outbox, relay, waiting
 from ottla.lab.cluster import Cluster
 from ottla.testing import TestApp
 from tests.ottla.database.postgres import Postgres
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 metadata = MetaData()
 orders = Table("orders", metadata, Column("number", Integer, nullable=False))

@@ -24,8 +24,8 @@ from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.message_id import OUTBOX_ID
 from tests.ottla.database.postgres import Postgres
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 
 @pytest.fixture

@@ -13,7 +13,7 @@ from ottla.database import Database, Outbox
 from ottla.database.tables import outbox as table
 from ottla.lab.cluster import Cluster
 from tests.ottla.database.test_outbox import add, drain
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def unsent_topics(engine: Engine) -> list[str]:

@@ -14,8 +14,8 @@ import pytest
 from sqlalchemy import make_url
 
 from tests.ottla.database.conftest import postgres, url
-from tests.timeouts import LIMIT_S
-from tests.tracked import ROOT
+from tests.support.timeouts import LIMIT_S
+from tests.support.tracked import ROOT
 
 __all__ = ["postgres", "url"]
 

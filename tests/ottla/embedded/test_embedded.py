@@ -18,7 +18,7 @@ import ottla
 from ottla.embedded.errors import EmbeddedError
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import EndedError
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_a_folder_keeps_its_records_from_run_to_run(tmp_path: Path) -> None:

@@ -10,7 +10,7 @@ import ottla
 from ottla.lab.cluster import Cluster, UnknownPartitionError
 from ottla.lab.nodes import FaultUnavailableError
 from ottla.lab.waiting import TimedOutError
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_a_killed_leader_is_replaced_and_comes_back(ottla_cluster: Cluster) -> None:

@@ -15,7 +15,7 @@ from kafka.errors import OffsetOutOfRangeError
 import ottla
 from ottla.errors import ErrorCode
 from ottla.lab.cluster import Cluster
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def produced(cluster: Cluster, topic: str, **settings: Any) -> list[int]:

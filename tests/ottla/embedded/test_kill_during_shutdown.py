@@ -8,7 +8,7 @@ import pytest
 from ottla.embedded.nodes import EmbeddedNodes
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.lab.sim_cluster import until
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def lifecycles() -> list[asyncio.Task[None]]:

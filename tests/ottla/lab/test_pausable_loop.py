@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ottla.lab.pausable_loop import NODE, PausableLoop
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def _run(work: Callable[[], Awaitable[None]]) -> None:

@@ -13,7 +13,7 @@ import pytest
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def local(*words: str, keeps: tuple[int, ...] = ()) -> "subprocess.CompletedProcess[str]":

@@ -13,10 +13,10 @@ from ottla.client.security.client_settings import security_properties
 from ottla.client.security.user_login import UserLogin, toml_text
 from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.security_protocols import insecure_listeners
+from ottla.common.secret import Secret
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from ottla.secret import Secret
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 
 def init(folder: Path, *, secure: bool) -> LocalCluster:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from ottla import fsync
+from ottla.common import fsync
 from ottla.object_store import folder, limits
 from ottla.object_store.opening import open_store
 from ottla.object_store.store import ObjectStoreError

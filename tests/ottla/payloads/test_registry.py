@@ -18,7 +18,7 @@ from ottla.payloads.schemas import ProtobufSchema, framed
 from ottla.payloads.targets import target
 from tests.ottla.payloads import messages
 from tests.ottla.payloads.registry_server import RegistryServer, registry
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class Order(msgspec.Struct):

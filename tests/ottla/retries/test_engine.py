@@ -17,7 +17,7 @@ from ottla.retries.core.retry_log_records import RetryLogRecord, RetryRecordType
 from ottla.retries.core.retry_log_state import RecordLocation, RetryLogState
 from ottla.retries.core.retry_summary import RetrySummary
 from tests.ottla.retries.world import KEYS, World
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 RETRY = Retry(attempts=8, backoff=Exponential("100ms", "2s"), in_memory=2, in_memory_for="400ms", outage_timeout="5m")
 CRASHED = attempt_mark(RetryRecordType.ATTEMPT, 7, -1, UNTRIED.begun(0, 0, alone=False, crashes=1))

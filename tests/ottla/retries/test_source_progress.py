@@ -6,7 +6,7 @@ import pytest
 
 from ottla.retries.core.retry_summary import RetrySummary
 from ottla.retries.core.source_progress import SPANS_MAX, SourceProgress
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 
 def test_a_marker_after_every_record_does_not_fill_the_metadata() -> None:

@@ -15,7 +15,7 @@ from sqlalchemy import create_engine
 import ottla
 from ottla import App, Message
 from ottla.client.errors import NoBrokerError, OtherClusterError
-from ottla.clock import real_time
+from ottla.common.clock import real_time
 from ottla.database import Database, Outbox
 from ottla.lab.cluster import Cluster
 from ottla.testing import TestApp, running_apps

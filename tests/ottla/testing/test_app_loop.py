@@ -11,10 +11,10 @@ import pytest
 from freezegun import configure, freeze_time
 
 from ottla import App, Exponential, Message, Retry
-from ottla.clock import RealTimeLoop
+from ottla.common.clock import RealTimeLoop
 from ottla.lab.cluster import Cluster
 from ottla.testing import TestApp
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 # freezegun reads all attributes of all modules. One of testcontainers asks Docker, and leaks a socket without it.
 configure(extend_ignore_list=["testcontainers"])

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from tests.tracked import ROOT
+from tests.support.tracked import ROOT
 
 pytestmark = pytest.mark.level("nightly")
 

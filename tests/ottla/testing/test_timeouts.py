@@ -5,11 +5,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from ottla.durations import DurationError
+from ottla.common.durations import DurationError
 from ottla.lab.cluster import Cluster
 from ottla.lab.waiting import TimedOutError
 from ottla.testing import OttlaContainer
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 def test_the_timeouts_of_a_cluster_are_durations(ottla_cluster: Cluster) -> None:

@@ -11,7 +11,7 @@ from ottla.wire.errors import WireError
 from ottla.wire.fetch import PartitionFetched, TopicFetched, encode_fetched
 from ottla.wire.messages import fetch, metadata, produce
 from ottla.wire.produce import NodeEndpoint, PartitionProduced, decode_produce, encode_produced
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 PRODUCE_VERSIONS = range(3, 12)
 FETCH_VERSIONS = range(4, 18)

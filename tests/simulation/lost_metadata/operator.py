@@ -20,7 +20,7 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 LIMIT_S = 30.0
 

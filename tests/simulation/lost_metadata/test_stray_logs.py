@@ -6,8 +6,8 @@ import copy
 import pytest
 
 from ottla.lab.sim_cluster import until
-from tests.seeds import seeds
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, logs, run_with_cluster, serves, stray
+from tests.support.seeds import seeds
 
 
 @pytest.mark.parametrize("seed", seeds(12))

@@ -7,8 +7,8 @@ import pytest
 
 from ottla.kraft.metadata.requests import ElectLeaders
 from ottla.lab.sim_cluster import until
-from tests.seeds import seeds
 from tests.simulation.lost_metadata.operator import LIMIT_S, LostMetadata, run_with_cluster, serves, stray
+from tests.support.seeds import seeds
 
 ONE_IS_ENOUGH = {"min.insync.replicas": "1"}
 OLD = ["orders/0", "orders/1", "orders/2"]

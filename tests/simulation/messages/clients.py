@@ -23,8 +23,8 @@ from ottla.errors import OttlaError
 from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, call
+from tests.support.callers import ANYBODY
 
 GROUP = "workers"
 PUBLISH_S = 4.0

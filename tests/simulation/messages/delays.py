@@ -21,8 +21,8 @@ from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, call
+from tests.support.callers import ANYBODY
 
 CALL_S = 2.0
 IN_ORDER = 3

@@ -18,8 +18,6 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.key_partition import partition_for_key
 from ottla.storage.producers.request_ids import KEPT_MS
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC, call, create_topic, settled, until_in_sync
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.messages.delays import (
@@ -34,6 +32,8 @@ from tests.simulation.messages.delays import (
     request,
     until_all_came,
 )
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 PARTITIONS = 2
 SEVEN = 7

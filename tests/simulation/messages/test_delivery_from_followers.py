@@ -11,10 +11,10 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
 from tests.simulation.messages.clients import Journal, Line
 from tests.simulation.messages.test_messages import small_cluster
 from tests.simulation.messages.test_traffic import TOPIC, consume
+from tests.support.callers import ANYBODY
 
 
 def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,12 +12,12 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import create_topic, equal_logs
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 PARTITIONS = 2
 CHUNK = 5

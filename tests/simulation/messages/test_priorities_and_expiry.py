@@ -12,10 +12,10 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import Journal, Line, subscribe
 from tests.simulation.messages.test_messages import small_cluster
+from tests.support.callers import ANYBODY
 
 
 def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:

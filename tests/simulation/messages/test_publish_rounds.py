@@ -12,10 +12,10 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import allow
 from tests.simulation.brokers import create_topic
 from tests.storage.batches import values_of
+from tests.support.callers import ANYBODY
 
 TOPIC = "compacted"
 

@@ -14,11 +14,11 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Publisher
 from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 PAUSE_S = 0.05
 WORKS_S = 0.3

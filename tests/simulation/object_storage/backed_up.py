@@ -24,9 +24,9 @@ from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder, Record
 from ottla.records.stream import decode_batches
 from ottla.storage.errors import OffsetOutOfRangeError
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.transactions.clients import TransactionCluster, retried
+from tests.support.callers import ANYBODY
 
 URL = "s3://bucket/prefix"
 LIMIT_S = 90.0

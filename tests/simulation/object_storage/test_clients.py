@@ -32,7 +32,6 @@ from ottla.kraft.metadata.remote_log import RemoteLog
 from ottla.lab.sim_channels import SimChannels
 from ottla.v1 import admin_pb2, messaging_pb2
 from ottla.wire.messages import incremental_alter_configs as kafka
-from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import (
     BOOTSTRAP,
     CLUSTER,
@@ -51,6 +50,7 @@ from tests.simulation.object_storage.backed_up import (
     backed_up_cluster,
 )
 from tests.simulation.transactions.clients import simulated
+from tests.support.callers import ANYBODY
 
 FIRST = TopicPartition(TOPIC, 0)
 ALL_BROKERS = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)

@@ -14,7 +14,6 @@ from ottla.kraft.metadata.remote_log import NO_REMOTE_LOG
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.invariants.backups import BackupInvariants
 from ottla.lab.sim_cluster import until
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (
@@ -26,6 +25,7 @@ from tests.simulation.object_storage.backed_up import (
     backed_up_cluster,
 )
 from tests.simulation.transactions.clients import simulated
+from tests.support.seeds import seeds
 
 DAY_MS = 86_400_000
 KEYS = 7

@@ -11,7 +11,6 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (
@@ -25,6 +24,7 @@ from tests.simulation.object_storage.backed_up import (
     numbered,
 )
 from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.support.callers import ANYBODY
 
 UNCLEAN = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
 

@@ -14,10 +14,10 @@ from ottla.kraft.metadata.remote_log import ObjectChain, RemoteLog
 from ottla.kraft.metadata.requests import AlterRemoteLogs, RemoteLogChange
 from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster, restored
 from tests.simulation.transactions.clients import simulated
+from tests.support.callers import ANYBODY
 
 WEEK, YEAR = 7 * 288, 365 * 288
 """In objects."""

@@ -17,7 +17,6 @@ from ottla.lab.object_store import SimObjectStores
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
 from ottla.storage.errors import OffsetOutOfRangeError
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, leader_id, until_in_sync
 from tests.simulation.object_storage.backed_up import (
     COMPACTED,
@@ -29,6 +28,7 @@ from tests.simulation.object_storage.backed_up import (
     numbered,
 )
 from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.support.callers import ANYBODY
 
 SEVERAL_CHECKS_S = 4.0
 """Virtual time in which retention and uploads would have happened."""

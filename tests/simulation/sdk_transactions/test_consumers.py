@@ -12,8 +12,8 @@ from ottla.client.cluster_view import ClusterView
 from ottla.client.fetching.single_fetch import fetch_once
 from ottla.client.transactions.coordinator_client import TransactionCoordinatorClient
 from ottla.v1 import messaging_pb2, messaging_pb2_grpc
-from tests.seeds import seeds
 from tests.simulation.sdk_transactions.clients import SOURCE, TARGET, Clients, RollbackError, simulated, with_clients
+from tests.support.seeds import seeds
 
 Values = list[bytes | None]
 Reader = Callable[[Clients, Values], Coroutine[None, None, None]]

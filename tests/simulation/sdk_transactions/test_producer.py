@@ -16,7 +16,6 @@ from ottla.lab.sim_channels import CLIENT
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import common_pb2, groups_pb2
 from tests.cluster.security.authorization.secured import deny
-from tests.seeds import seeds
 from tests.simulation.sdk_transactions.clients import (
     SOURCE,
     TARGET,
@@ -26,6 +25,7 @@ from tests.simulation.sdk_transactions.clients import (
     simulated,
     with_clients,
 )
+from tests.support.seeds import seeds
 
 
 async def write(producer: Producer, value: bytes, before_commit: Any = None, consumer: Any = None) -> None:

@@ -23,8 +23,8 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic, settled, until_in_sync
+from tests.support.callers import ANYBODY
 
 T = TypeVar("T")
 LIMIT_S = 30.0

@@ -19,8 +19,6 @@ from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from ottla.v1 import log_pb2, messaging_pb2_grpc
 from ottla.v1 import messaging_pb2 as pb
-from tests.callers import ANYBODY
-from tests.seeds import seeds
 from tests.simulation.brokers import TOPIC
 from tests.simulation.transactions.clients import (
     LIMIT_S,
@@ -30,6 +28,8 @@ from tests.simulation.transactions.clients import (
     simulated,
     transaction_cluster,
 )
+from tests.support.callers import ANYBODY
+from tests.support.seeds import seeds
 
 
 def request_of(name: str, **fields: Any) -> pb.PublishAtomicRequest:

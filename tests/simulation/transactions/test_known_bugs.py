@@ -12,15 +12,15 @@ from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.producer_transaction import ProducerTransaction
-from ottla.cluster.services.transaction_markers import MarkersWritten, MarkerWriter, WriteMarkers
+from ottla.cluster.services.transactions.markers import MarkersWritten, MarkerWriter, WriteMarkers
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.requests import DeleteTopics, UpdateMetadataLevel
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.sim_cluster import until
 from ottla.records.stream import decode_batches
-from tests.callers import ANYBODY
 from tests.simulation.brokers import TOPIC, create_topic
 from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, RawProducer, simulated, transaction_cluster
+from tests.support.callers import ANYBODY
 
 both_protocols = pytest.mark.parametrize("is_v2", [False, True], ids=["classic", "kip-890"])
 write_markers = MarkerWriter.handle_rpc

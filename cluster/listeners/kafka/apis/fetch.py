@@ -27,7 +27,7 @@ from ottla.cluster.listeners.kafka.transaction_versions import isolation_of
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
 from ottla.cluster.services.send_budget import Reservation, SendBudget
-from ottla.cpu_threads import run_in_cpu_thread
+from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import CONSUMER_BYTE_RATE
 from ottla.kraft.metadata.errors import UnknownTopicIdError

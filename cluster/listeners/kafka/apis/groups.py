@@ -1,12 +1,12 @@
 """Group membership over the Kafka protocol."""
 
-from ottla.clock import Clock
 from ottla.cluster.coordination.errors import CoordinatorLoadInProgressError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.member_connections import MemberConnections
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.listeners.kafka.request import Client, Connection
 from ottla.cluster.services.groups import GroupService
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse
 from ottla.wire.messages.heartbeat import HeartbeatRequest, HeartbeatResponse

@@ -16,6 +16,7 @@ from ottla.cluster.security.authorization.request_access import NOT_ASKED, THE_C
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation
 from ottla.kraft.metadata.effective_config import broker_value
@@ -23,7 +24,6 @@ from ottla.kraft.metadata.errors import InvalidTopicNameError
 from ottla.kraft.metadata.image import MetadataImage, TopicImage
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS, check_topic_name
-from ottla.node_log import get_logger
 from ottla.wire.messages.metadata import (
     MetadataRequest,
     MetadataRequestTopic,

@@ -4,7 +4,6 @@ from collections.abc import Callable, Coroutine, Sequence
 from time import perf_counter_ns
 from typing import Any
 
-from ottla.clock import real_time
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.listeners.kafka.addresses import node_endpoints
 from ottla.cluster.listeners.kafka.request import Client, ResponseSlot
@@ -20,11 +19,12 @@ from ottla.cluster.services.produce import (
 )
 from ottla.cluster.services.producer_transaction import ProducerTransaction
 from ottla.cluster.services.quota_buckets import ClientQuotas, throttle_ms
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.service import TransactionService
+from ottla.common.clock import real_time
+from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.client_quotas import PRODUCER_BYTE_RATE
 from ottla.kraft.metadata_cache import Metadata
-from ottla.node_log import get_logger
 from ottla.records.batch import FLAGS_AT, HEADER_BYTES, LENGTH_OVERHEAD, MAGIC, batch_size
 from ottla.records.errors import CorruptBatchError, InvalidRecordError, UnsupportedCompressionError
 from ottla.wire.api_keys import ApiKey

@@ -4,7 +4,6 @@ import random
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ottla.clock import Clock
 from ottla.cluster.failover.broker_lease import BrokerLease
 from ottla.cluster.failover.leader_liveness import LeaderLiveness
 from ottla.cluster.failover.recently_fenced import RecentlyFenced
@@ -48,10 +47,11 @@ from ottla.cluster.services.quota_buckets import ClientQuotas
 from ottla.cluster.services.scram_users import ScramUserService
 from ottla.cluster.services.send_budget import SendBudget
 from ottla.cluster.services.served_partitions import ServedPartitions
-from ottla.cluster.services.transaction_markers import MarkerWriter
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.markers import MarkerWriter
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.common.clock import Clock
 from ottla.kraft.metadata_cache import Metadata
 from ottla.wire.messages.add_offsets_to_txn import AddOffsetsToTxnRequest
 from ottla.wire.messages.add_partitions_to_txn import AddPartitionsToTxnRequest

@@ -5,15 +5,15 @@ from itertools import repeat
 
 from msgspec.structs import asdict
 
-from ottla.clock import Clock
 from ottla.cluster.event_loop.yield_budget import YieldBudget, collect_in_pieces
 from ottla.cluster.groups.topics import compiled
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.listeners.kafka.transaction_versions import ADDS_PARTITIONS_FROM, BUMPS_EPOCH_FROM, known_code
 from ottla.cluster.services.groups import GroupService, TransactionalCommit
-from ottla.cluster.services.transaction_markers import MarkerWriter
-from ottla.cluster.services.transactions import TransactionService
+from ottla.cluster.services.transactions.markers import MarkerWriter
+from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.transactions.records import TransactionState, by_topic
+from ottla.common.clock import Clock
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.wire.api_keys import ApiKey

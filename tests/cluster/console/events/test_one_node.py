@@ -24,7 +24,7 @@ from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2 as pb
 from tests.cluster.console.served_site import SiteClients
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 SYNC_S = 0.2
 ISOLATE = {"node_id": 1, "fault": "isolate"}

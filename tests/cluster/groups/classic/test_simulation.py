@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from tests.cluster.groups.classic.simulation import Simulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 SEEDS = 200
 CHUNK = 50

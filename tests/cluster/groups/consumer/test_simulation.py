@@ -11,7 +11,7 @@ from tests.cluster.groups.consumer.simulation import (
     SESSION_MS,
     Simulation,
 )
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 # Time to notice dead members, for others to rejoin, and for two rounds of revocation and assignment.

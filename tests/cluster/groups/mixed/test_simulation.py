@@ -7,7 +7,7 @@ import pytest
 from tests.cluster.groups.consumer.simulation import SESSION_MS
 from tests.cluster.groups.mixed.harness import REBALANCE_MS
 from tests.cluster.groups.mixed.simulation import BridgeSimulation
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 SEEDS_A_CHUNK = 10
 # Time to wait for a member whose join response was lost, to notice dead members, and to move partitions twice.

@@ -7,11 +7,11 @@ from typing import Any
 
 import pytest
 
-from ottla.callbacks import Callbacks
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.messaging.consumers.node_log_reader import WAIT_S, LogTruncatedError, NodeLogReader
 from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetRange, LeaderAnswer, ReadBatches
 from ottla.cluster.services.fetch import Fetched, FetchPosition
+from ottla.common.callbacks import Callbacks
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
 

@@ -11,7 +11,7 @@ import pytest
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 
 def finished_worker() -> Mock:

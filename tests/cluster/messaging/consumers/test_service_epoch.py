@@ -14,7 +14,7 @@ from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.lab.loop import simulate
 from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatResponse
-from tests.callers import ANYBODY
+from tests.support.callers import ANYBODY
 
 PAUSE_S = 0.1
 

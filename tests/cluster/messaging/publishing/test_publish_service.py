@@ -22,11 +22,11 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.lab.loop import simulate
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.producers.request_ids import id_of
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.replication.replicas import flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import batch, values_of
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 COMMIT_S = 0.01
 

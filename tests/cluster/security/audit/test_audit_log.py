@@ -25,9 +25,9 @@ from ottla.kraft.metadata.replies import AlteredConfig, AlteredUser, ConfigsAlte
 from ottla.kraft.metadata.requests import AlterConfigs, AlterUserScramCredentials, ConfigChange
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, OFFSETS_TOPIC
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.security.authentication.logins_lab import LinesInMemory
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 ORDERS = ConfigResource(ResourceType.TOPIC, "orders")
 REFUSED = Refusal(ErrorCode.INVALID_CONFIG, "no", retriable=False)

@@ -21,8 +21,6 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestPartition,
     OffsetCommitRequestTopic,
 )
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.security.authorization.secured import (
     BOOTSTRAP,
     CLUSTER,
@@ -32,6 +30,8 @@ from tests.cluster.security.authorization.secured import (
     allow,
     secured_node,
 )
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 
 def record_events(node: SecuredNode, monkeypatch: pytest.MonkeyPatch) -> list[AuditEvent]:

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from functools import cache
 from typing import Any
 
-from ottla.clock import wall_ms
 from ottla.cluster.clocks.loop_clock import LoopClock
 from ottla.cluster.security.audit.audit_log import AuditLog
 from ottla.cluster.security.authentication.authenticator import Authenticator, NodeLogins
 from ottla.cluster.security.authentication.settings import SaslSettings
 from ottla.cluster.security.authentication.token_verifier import TokenVerifier
+from ottla.common.clock import wall_ms
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 from ottla.kraft.metadata_cache import MetadataCache

@@ -9,7 +9,6 @@ from unittest.mock import AsyncMock, Mock
 import grpc.aio
 import pytest
 
-from ottla.clock import wall_ms
 from ottla.cluster.errors import ConfigurationError
 from ottla.cluster.listeners.grpc import logins
 from ottla.cluster.security.authentication.errors import LoginFailedError, LoginUnavailableError
@@ -21,10 +20,11 @@ from ottla.cluster.security.authentication.token_verifier import TokenVerifier
 from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import SecurityProtocol
+from ottla.common.clock import wall_ms
 from ottla.lab.loop import simulate
-from tests.callers import ANYBODY
 from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
 from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, write_key_set
+from tests.support.callers import ANYBODY
 
 
 async def attempt_s(lab: LoginsLab, host: str, *, fails: bool) -> float:

@@ -17,8 +17,8 @@ from ottla.cluster.security.authentication.stored_users import StoredUsers
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.scram import ScramCredential, ScramMechanism
 from ottla.kraft.metadata_cache import MetadataCache
-from tests.callers import ANYBODY
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic, image_of
+from tests.support.callers import ANYBODY
 
 SHA_256 = ScramMechanism.SCRAM_SHA_256
 NO_DELAY = SaslSettings(("PLAIN",), failure_delay_ms=0)

@@ -10,7 +10,6 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from ottla.clock import wall_ms
 from ottla.cluster.listeners.kafka.apis.dispatcher import ApiDispatcher
 from ottla.cluster.listeners.kafka.request import Client, api
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
@@ -18,6 +17,7 @@ from ottla.cluster.listeners.listener_security import ListenerSecurity
 from ottla.cluster.security.authentication.settings import SaslSettings, TokenSettings
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.security_protocols import SecurityProtocol
+from ottla.common.clock import wall_ms
 from ottla.errors import ErrorCode
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
@@ -33,7 +33,7 @@ from ottla.wire.schema import Request, Response
 from tests.cluster.listeners.test_kafka_connection import LENGTH, framed, heartbeat
 from tests.cluster.security.authentication.logins_lab import LoginsLab
 from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, token, write_key_set
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 R = TypeVar("R", bound=Response)
 

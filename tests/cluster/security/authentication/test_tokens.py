@@ -17,7 +17,6 @@ from ottla.cluster.security.authentication.login import Login
 from ottla.cluster.security.authentication.settings import TokenSettings
 from ottla.cluster.security.authentication.token_verifier import TokenVerifier
 from ottla.cluster.security.authentication.tokens import SigningKey, parse_key_set, validate_token
-from tests.clocks import SetClock
 from tests.cluster.security.authentication.provider import (
     AUDIENCE,
     ISSUER,
@@ -30,6 +29,7 @@ from tests.cluster.security.authentication.provider import (
     token,
     write_key_set,
 )
+from tests.support.clocks import SetClock
 
 NOW_S = 1_800_000_000
 LATER = NOW_S + 600

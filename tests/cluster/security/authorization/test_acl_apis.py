@@ -26,7 +26,6 @@ from ottla.wire.messages.delete_topics import DeleteTopicsRequest
 from ottla.wire.messages.describe_acls import DescribeAclsRequest
 from ottla.wire.messages.describe_user_scram_credentials import DescribeUserScramCredentialsRequest, UserName
 from ottla.wire.messages.metadata import MetadataRequest
-from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import (
     BOOTSTRAP,
     CLUSTER,
@@ -35,6 +34,7 @@ from tests.cluster.security.authorization.secured import (
     allow,
     secured_node,
 )
+from tests.support.callers import ANYBODY
 
 LITERAL, PREFIXED = 3, 4
 

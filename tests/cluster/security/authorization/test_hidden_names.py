@@ -21,8 +21,8 @@ from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchRespons
 from ottla.wire.messages.list_groups import ListGroupsRequest
 from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic
 from ottla.wire.messages.offset_fetch import OffsetFetchRequest, OffsetFetchRequestGroup
-from tests.callers import ANYBODY
 from tests.cluster.security.authorization.secured import CLUSTER, GROUP, TOPIC, allow, secured_node
+from tests.support.callers import ANYBODY
 
 DENIED = ErrorCode.TOPIC_AUTHORIZATION_FAILED
 CONSUMER = (allow(Operation.READ, TOPIC, "orders"), allow(Operation.READ, GROUP, "billing"))

@@ -27,9 +27,9 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.records import AccessControlEntry
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
-from tests.callers import ANYBODY
-from tests.clocks import SetClock
 from tests.cluster.security.authorization.secured import GROUP, TOPIC, allow, deny
+from tests.support.callers import ANYBODY
+from tests.support.clocks import SetClock
 
 NAMES = ["*", *("".join(each) for size in (1, 2, 3) for each in product("ab", repeat=size))]
 PRINCIPALS, HOSTS = ("User:anna", "User:bob", "User:root"), ("10.0.0.1", "10.0.0.2")

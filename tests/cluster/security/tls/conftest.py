@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 
 from ottla.certificates.certificate_folder import CertificateFolder
-from tests.certificates import new_certificates
+from tests.support.certificates import new_certificates
 
 
 @pytest.fixture

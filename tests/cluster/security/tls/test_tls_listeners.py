@@ -26,9 +26,9 @@ from ottla.cluster.security.tls import handshakes, listener_tls
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import SettingsSources, load
 from ottla.wire.headers import RequestHeader
-from tests.certificates import certificate_in, client_context, new_certificates
 from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
-from tests.timeouts import LIMIT_S
+from tests.support.certificates import certificate_in, client_context, new_certificates
+from tests.support.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
 REQUIRED = "ssl.client.auth=required"

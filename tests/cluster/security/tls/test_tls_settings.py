@@ -14,8 +14,8 @@ from ottla.cluster.metrics.tls_names import tls_families
 from ottla.cluster.node.node_security import NodeSecurity
 from ottla.cluster.settings.node_config import SettingsSources, load
 from ottla.cluster.settings.security_protocols import SecurityProtocol, listener_config, refuse_insecure_listeners
-from ottla.prometheus import text
-from tests.certificates import new_certificates
+from ottla.common.prometheus import text
+from tests.support.certificates import new_certificates
 
 CANARY = "canary-4711"
 MAP = "listener.security.protocol.map"

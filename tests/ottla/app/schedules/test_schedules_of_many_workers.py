@@ -14,7 +14,7 @@ from ottla.app.schedule_executor import KEPT
 from ottla.lab.loop import simulate
 from ottla.retries.core.policy import Retry
 from tests.ottla.app.harness import Harness, LoopClock, Process
-from tests.seeds import seeds
+from tests.support.seeds import seeds
 
 TOPIC = "billing.remind.schedule"
 INTERVAL_S = 4

@@ -14,7 +14,7 @@ from typer.testing import CliRunner
 from ottla.cli.main.program import app
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla, Ran
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @pytest.fixture

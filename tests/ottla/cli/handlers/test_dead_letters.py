@@ -14,7 +14,7 @@ from ottla.cli.handlers.dead_letters_output import shown
 from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Retry
 from tests.ottla.cli.conftest import Ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 class Order(msgspec.Struct):

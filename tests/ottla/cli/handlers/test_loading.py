@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from ottla.cli.handlers.loading import NoAppError, load
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 TWO = """
 import ottla

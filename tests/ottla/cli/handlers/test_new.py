@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 
 from ottla import App
-from ottla.durations import seconds
+from ottla.common.durations import seconds
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.conftest import Ottla
 from tests.ottla.cli.handlers.conftest import Service
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 

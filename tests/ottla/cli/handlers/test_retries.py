@@ -11,7 +11,7 @@ from ottla.app.app import App
 from ottla.lab.cluster import Cluster
 from ottla.retries.core.policy import Exponential, Retry
 from tests.ottla.cli.conftest import Ottla
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 
 @pytest.mark.level("nightly")

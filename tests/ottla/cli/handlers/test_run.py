@@ -10,7 +10,7 @@ import pytest
 
 from ottla.lab.cluster import Cluster
 from tests.ottla.cli.handlers.conftest import Service
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("ci")
 

@@ -11,7 +11,7 @@ import pytest
 
 from ottla.cli.handlers.worker import LOADED, ExitCode
 from ottla.cli.handlers.worker_pool import WorkerPool
-from tests.timeouts import LIMIT_S
+from tests.support.timeouts import LIMIT_S
 
 APP = """
 import ctypes, os, pathlib, signal

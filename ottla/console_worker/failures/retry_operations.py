@@ -1,0 +1,230 @@
+"""Lists and shows the records that wait for a retry, retries them now, and gives them up."""
+
+import re
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+
+from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.client.security.client_config import BootstrapOrConfig
+from ottla.cluster.console.routes import NoParameters, route
+from ottla.cluster.security.caller import Caller
+from ottla.console_worker.administration.requests import ChangeResult, Int32, Int64, NamedGroup, TopicName
+from ottla.console_worker.failures.failure_logs import (
+    MESSAGE_CHARACTERS_MAX,
+    ROWS_MAX,
+    FailureCause,
+    FailureFilter,
+    NamedCount,
+    most_common,
+    reading_logs,
+)
+from ottla.console_worker.failures.handler_topics import HandlerTopicCache
+from ottla.console_worker.failures.log_summaries import LogAccess, LogCoverage, LogSummaries, RetryLogSummary
+from ottla.console_worker.messages.record_viewer import PREVIEW, PayloadView, RecordView, RecordViewer
+from ottla.dead_letters.pending_retries import PendingRetries, PendingRetry, first_of_each_key, pending_retries
+from ottla.kraft.metadata.errors import ResourceNotFoundError
+from ottla.retries import topic_names
+from ottla.retries.core.attempts import OUTAGE
+from ottla.retries.dead_letter_topic import DeadLetterTopic
+
+_REASON = re.compile(r"([\w.<>]+): (.*)", re.DOTALL)
+
+
+class RetrySelection(FailureFilter, frozen=True):
+    """Selects the first waiting record of each key that matches all given fields."""
+
+    partition: Int32 | None = None
+    offset: Int64 | None = None
+
+
+class RetryPosition(NamedGroup, frozen=True):
+    """A request about one waiting record, by its position in the topic that the group reads."""
+
+    topic: TopicName
+    partition: Int32
+    offset: Int64
+
+
+class RetryGroup(Struct, frozen=True):
+    """The records of one group that wait. due_ms: the earliest next attempt that has a time."""
+
+    group: str
+    keys: int
+    waiting: int
+    due_ms: int | None
+    is_outage: bool
+    exceptions: list[NamedCount]
+
+
+class RetryOverview(Struct, frozen=True):
+    """The groups that have records that wait for a retry."""
+
+    groups: list[RetryGroup]
+    coverage: LogCoverage
+
+
+class RetryRow(Struct, frozen=True):
+    """The first waiting record of a key.
+
+    state: waiting, running, outage, or blocked by its dead letter. behind: later records of the key that wait for it.
+    failed_ms: the first failure. due_ms: the next attempt; None if it is due at once or is blocked.
+    """
+
+    topic: str
+    partition: int
+    offset: int
+    key: PayloadView
+    state: str
+    exception: str
+    message: str
+    attempts: int
+    behind: int
+    failed_ms: int | None
+    due_ms: int | None
+
+
+class RetryList(Struct, frozen=True):
+    """The keys that have waited longest. The other fields cover all matching keys. log_topics: their retry logs."""
+
+    rows: list[RetryRow]
+    matching: int
+    exceptions: list[NamedCount]
+    topics: list[NamedCount]
+    log_topics: list[str]
+    coverage: LogCoverage
+
+
+class RetryDetail(Struct, frozen=True):
+    """A waiting record with its content."""
+
+    row: RetryRow
+    record: RecordView
+
+
+class RetryOperations:
+    """The operations for the records in retry logs."""
+
+    def __init__(self, bootstrap: BootstrapOrConfig, topics: HandlerTopicCache, viewer: RecordViewer) -> None:
+        self._bootstrap = bootstrap
+        self._topics = topics
+        self._viewer = viewer
+        self._summaries = LogSummaries(RetryLogSummary)
+
+    @route("GET", "/retries")
+    async def list_retry_groups(self, caller: Caller, _request: NoParameters) -> RetryOverview:
+        """Return the groups that have records that wait for a retry."""
+        async with reading_logs(self._bootstrap) as access:
+            topics = await self._topics.find_topics(access.admin, caller)
+            found, coverage = await self._read_retries(access, caller, await topics.list_handler_groups(access.admin))
+        return RetryOverview([_summarize(group, retries) for group, retries in found.items() if retries], coverage)
+
+    @route("GET", "/groups/{group}/retries")
+    async def list_retries(self, caller: Caller, request: RetrySelection) -> RetryList:
+        """Return the first waiting record of each key, those with the earliest first failure first."""
+        async with reading_logs(self._bootstrap) as access:
+            found, coverage = await self._read_retries(access, caller, [request.group])
+        matching = sorted(self._select(found[request.group], request), key=lambda each: each.tries.failed_ms)
+        return RetryList(
+            [await self._view_row(request.group, each, MESSAGE_CHARACTERS_MAX) for each in matching[:ROWS_MAX]],
+            len(matching),
+            most_common(_unmasked_cause(each).exception for each in matching),
+            most_common(each.where.topic for each in matching),
+            [topic_names.retry_log(request.group, each) for each in sorted({it.where.topic for it in matching})],
+            coverage,
+        )
+
+    @route("GET", "/groups/{group}/retries/{topic}/{partition}/{offset}")
+    async def show_retry(self, caller: Caller, request: RetryPosition) -> RetryDetail:
+        """Return a waiting record with its content."""
+        group, where = request.group, TopicPartition(request.topic, request.partition)
+        async with reading_logs(self._bootstrap) as access:
+            found, _ = await self._read_retries(access, caller, [group])
+            retry = next((each for each in found[group] if (each.where, each.offset) == (where, request.offset)), None)
+            if retry is None:
+                raise ResourceNotFoundError(
+                    f"offset {request.offset} of {where.topic}-{where.partition} does not wait for a retry any more: "
+                    f"the handler has processed it, or it is a dead letter"
+                )
+            if retry.place.among_dead_letters:
+                record = await DeadLetterTopic(access.logs, group).record(retry.place.at)
+            else:
+                record = await PendingRetries(access.logs, group, {}).record(retry)
+        log = topic_names.retry_log(group, where.topic)
+        view = await self._viewer.view_record(ConsumerRecord(log, where.partition, retry.offset, *record[1:]))
+        return RetryDetail(await self._view_row(group, retry), view)
+
+    @route("POST", "/groups/{group}/retries/retry-now")
+    async def retry_now(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
+        """Retry records at once instead of when they are due. This takes effect while the group's app runs."""
+        async with pending_retries(request.group, self._bootstrap) as retries:
+            chosen = self._select(await retries.find(), request)
+            await retries.retry_now(chosen)
+        return ChangeResult(len(chosen))
+
+    @route("POST", "/groups/{group}/retries/give-up")
+    async def give_up_retries(self, _caller: Caller, request: RetrySelection) -> ChangeResult:
+        """Make records dead letters without further attempts. This takes effect while the group's app runs."""
+        async with pending_retries(request.group, self._bootstrap) as retries:
+            chosen = self._select(await retries.find(), request)
+            await retries.give_up(chosen)
+        return ChangeResult(len(chosen))
+
+    async def _read_retries(
+        self, access: LogAccess, caller: Caller, groups: Sequence[str]
+    ) -> tuple[dict[str, list[PendingRetry]], LogCoverage]:
+        topics = await self._topics.find_topics(access.admin, caller)
+        owners = {log: (group, source) for group in groups for source, log in topics.retry_logs(group).items()}
+        summaries, coverage = await self._summaries.read_new_records(access, list(owners))
+        found: dict[str, list[PendingRetry]] = {group: [] for group in groups}
+        for where, summary in summaries.items():
+            group, source = owners[topics.topics[where.topic]]
+            found[group] += first_of_each_key(TopicPartition(source, where.partition), summary.state)
+        return found, coverage
+
+    def _select(self, retries: Iterable[PendingRetry], wanted: RetrySelection) -> list[PendingRetry]:
+        return [
+            each
+            for each in retries
+            if wanted.matches_record(each.where.topic, each.key)
+            and wanted.partition in (None, each.where.partition)
+            and wanted.offset in (None, each.offset)
+            and (not wanted.exception or wanted.matches_cause(self._cause(wanted.group, each)))
+        ]
+
+    def _cause(self, group: str, retry: PendingRetry) -> FailureCause:
+        exception, message = _unmasked_cause(retry)
+        log = topic_names.retry_log(group, retry.where.topic)
+        return FailureCause(exception, self._viewer.mask_failure_text(log, message))
+
+    async def _view_row(self, group: str, retry: PendingRetry, message_characters_max: int | None = None) -> RetryRow:
+        only_key = ConsumerRecord(*retry.where, retry.offset, 0, retry.key, None, ())
+        exception, message = self._cause(group, retry)
+        return RetryRow(
+            *retry.where,
+            retry.offset,
+            (await self._viewer.view_record(only_key, PREVIEW)).key,
+            retry.state,
+            exception,
+            message[:message_characters_max],
+            retry.tries.calls,
+            retry.behind,
+            retry.tries.failed_ms if retry.tries.failed_ms >= 0 else None,
+            retry.due_ms,
+        )
+
+
+def _unmasked_cause(retry: PendingRetry) -> FailureCause:
+    found = _REASON.fullmatch(retry.tries.reason)
+    return FailureCause(found[1], found[2]) if found else FailureCause("", retry.tries.reason)
+
+
+def _summarize(group: str, retries: Sequence[PendingRetry]) -> RetryGroup:
+    return RetryGroup(
+        group,
+        len(retries),
+        sum(1 + each.behind for each in retries),
+        min((each.due_ms for each in retries if each.due_ms), default=None),
+        any(each.state == OUTAGE for each in retries),
+        most_common(_unmasked_cause(each).exception for each in retries),
+    )

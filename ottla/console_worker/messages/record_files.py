@@ -1,0 +1,81 @@
+"""Writes decoded and masked records as the lines of a download."""
+
+import csv
+import io
+from collections.abc import Sequence
+from typing import Any
+
+import msgspec
+
+from ottla.client.json_records import plain
+from ottla.client.records import ConsumerRecord
+from ottla.console_worker.messages.masking import MASKED
+from ottla.console_worker.messages.payloads import STRUCTURED, ChosenFormat, Payload
+from ottla.console_worker.messages.record_viewer import RecordViewer
+
+FORMULA_STARTS = ("=", "+", "-", "@", "＝", "＋", "－", "＠")
+
+
+class JsonLinesFile:
+    """Has the fields of `ottla consume --json`, but a decoded value is JSON instead of a string."""
+
+    content_type = "application/x-ndjson"
+    first_line = b""
+
+    def __init__(self, viewer: RecordViewer, chosen: ChosenFormat) -> None:
+        self._viewer = viewer
+        self._chosen = chosen
+
+    def encode_line(self, record: ConsumerRecord) -> bytes:
+        """Return one line. The viewer must have loaded the record's schemas."""
+        fields = {
+            "topic": record.topic,
+            "partition": record.partition,
+            "offset": record.offset,
+            "timestamp_ms": record.timestamp_ms,
+            "key": _as_json(self._viewer.decode_key(record)),
+            "value": _as_json(self._viewer.decode_value(record, self._chosen)),
+            "headers": [[name, plain(data)] for name, data in self._viewer.visible_headers(record)],
+        }
+        return msgspec.json.encode(fields) + b"\n"
+
+
+class CsvFile:
+    """Has a cell for each field. A spreadsheet program must not take the text of a record for a formula."""
+
+    content_type = "text/csv; charset=utf-8"
+    first_line = b"partition,offset,timestamp_ms,key,value,headers\r\n"
+
+    def __init__(self, viewer: RecordViewer, chosen: ChosenFormat) -> None:
+        self._viewer = viewer
+        self._chosen = chosen
+
+    def encode_line(self, record: ConsumerRecord) -> bytes:
+        """Return one row. The viewer must have loaded the record's schemas."""
+        value = self._viewer.decode_value(record, self._chosen)
+        headers = [[name, plain(data)] for name, data in self._viewer.visible_headers(record)]
+        texts = (
+            self._viewer.decode_key(record).as_text(),
+            MASKED if value.format == "hidden" else value.as_text(),
+            msgspec.json.encode(headers).decode(),
+        )
+        return _csv_row([record.partition, record.offset, record.timestamp_ms, *map(_without_formula, texts)])
+
+
+def _as_json(payload: Payload) -> Any:
+    if payload.format in STRUCTURED:
+        # JSON has line breaks only between its tokens.
+        return msgspec.Raw(payload.as_text().replace("\n", " ").replace("\r", " "))
+    if payload.format == "hex":
+        return plain(payload.content)
+    return MASKED if payload.format == "hidden" else payload.content
+
+
+def _without_formula(text: str) -> str:
+    return "'" + text if text.startswith(("\t", "\r", "\n")) or text.lstrip().startswith(FORMULA_STARTS) else text
+
+
+def _csv_row(cells: Sequence[object]) -> bytes:
+    row = io.StringIO()
+    csv.writer(row, quoting=csv.QUOTE_NONNUMERIC).writerow(cells)
+    return row.getvalue().encode()

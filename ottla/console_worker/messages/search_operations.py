@@ -1,0 +1,164 @@
+"""The operations that read many records: search, tail and download."""
+
+import asyncio
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator, Sequence
+from contextlib import asynccontextmanager, contextmanager
+
+from ottla.client.admin import Admin
+from ottla.client.cluster_view import ClusterView
+from ottla.client.consumer import Consumer
+from ottla.cluster.console.routes import Download, route
+from ottla.cluster.console.worker_protocol import WorkerSettings
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.cluster.security.caller import Caller
+from ottla.console_worker.messages.labeled_records import LABELS
+from ottla.console_worker.messages.record_files import CsvFile, JsonLinesFile
+from ottla.console_worker.messages.record_matcher import RecordMatcher
+from ottla.console_worker.messages.record_viewer import PREVIEW, RecordView, RecordViewer
+from ottla.console_worker.messages.requests import (
+    MessageDownloadRequest,
+    MessageRange,
+    MessageSearchEvent,
+    MessageSearchRequest,
+    MessageSelection,
+    MessageTailEvent,
+    encode_positions,
+)
+from ottla.console_worker.messages.topic_scan import TopicScan
+from ottla.console_worker.messages.topic_tail import TopicTail
+from ottla.errors import ErrorCode, OttlaError
+
+READERS_MAX, READERS_PER_CALLER_MAX = 16, 8
+PROGRESS_S = 0.25
+SEARCH_S_MAX = 600.0
+CHUNK_BYTES = 256 << 10
+TAIL_BUFFER_BYTES = 1 << 20
+CONNECT_S = 5.0
+
+
+class TooManyReadersError(OttlaError):
+    """The worker already runs as many searches, tails and downloads as it may."""
+
+    code = ErrorCode.THROTTLING_QUOTA_EXCEEDED
+
+
+class DownloadRefusedError(OttlaError):
+    """Downloads are switched off, or one cannot be completed."""
+
+    code = ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+
+
+class MessageSearchOperations:
+    """Reads topics without a group, with the caller's right to READ them."""
+
+    def __init__(self, bootstrap: Sequence[str], viewer: RecordViewer, settings: WorkerSettings) -> None:
+        self._bootstrap = bootstrap
+        self._viewer = viewer
+        self._may_download = settings.download_enable
+        self._readers = Counter[Caller]()
+
+    @route("GET", "/topics/{topic}/messages")
+    async def search_messages(
+        self, caller: Caller, request: MessageSearchRequest
+    ) -> AsyncGenerator[MessageSearchEvent, None]:
+        """Search a topic, and report matches and progress. It ends at the limit, at the end, or after ten minutes."""
+        loop = asyncio.get_running_loop()
+        matcher, yield_budget = RecordMatcher(request, self._viewer), YieldBudget()
+        async with self._open_scan(caller, request, matcher) as scan:
+            left, end_s, is_over = request.limit, loop.time() + SEARCH_S_MAX, False
+            while not is_over:
+                views: list[RecordView] = []
+                progress_s = loop.time() + PROGRESS_S
+                while not is_over and loop.time() < progress_s:
+                    for record in await scan.take_matches(left):
+                        views.append(await self._viewer.view_record(record, PREVIEW, request.format))
+                        left -= 1
+                        await yield_budget.pause()
+                    is_over = scan.is_finished or not left or loop.time() > end_s
+                yield MessageSearchEvent(
+                    records=views,
+                    read=scan.total - scan.unread,
+                    total=scan.total,
+                    partition_count=scan.partition_count,
+                    partitions=sorted(scan.ends),
+                    positions=encode_positions(scan.positions),
+                    ends=encode_positions(scan.ends),
+                    problems=matcher.problems,
+                    may_download=self._may_download,
+                )
+
+    @route("GET", "/topics/{topic}/messages/tail")
+    async def tail_messages(self, caller: Caller, request: MessageSelection) -> AsyncGenerator[MessageTailEvent, None]:
+        """Report the new matches of a topic four times a second, without end."""
+        with self._count_reader(caller):
+            consumer = Consumer(
+                self._bootstrap, max_buffer_bytes=TAIL_BUFFER_BYTES, max_block_s=CONNECT_S, resolve_claim_checks=False
+            )
+            tail = TopicTail(consumer, request, self._viewer)
+            async with consumer:
+                async with Admin(self._bootstrap) as admin:
+                    await tail.start_tail(admin)
+                while True:
+                    yield await tail.next_event()
+
+    @route("GET", "/topics/{topic}/messages/download")
+    async def download_messages(self, caller: Caller, request: MessageDownloadRequest) -> Download:
+        """Return the matches of a search as JSON lines or CSV. The download fails if a record is unreadable."""
+        if not self._may_download:
+            raise DownloadRefusedError(
+                f"downloads are switched off (console.download.enable): use `ottla consume {request.topic}`"
+            )
+        file = (CsvFile if request.file_format == "csv" else JsonLinesFile)(self._viewer, request.format)
+        return Download(
+            f"{request.topic}.{request.file_format}", file.content_type, self._chunks(caller, request, file)
+        )
+
+    async def _chunks(
+        self, caller: Caller, request: MessageDownloadRequest, file: CsvFile | JsonLinesFile
+    ) -> AsyncGenerator[bytes, None]:
+        matcher, yield_budget = RecordMatcher(request, self._viewer), YieldBudget()
+        async with self._open_scan(caller, request, matcher) as scan:
+            left, chunk = request.limit, bytearray(file.first_line)
+            while True:
+                for record in await scan.take_matches(left):
+                    if type(record) in LABELS:
+                        # A file has no labels, so it has only committed records.
+                        continue
+                    await self._viewer.load_schemas(record)
+                    chunk += file.encode_line(record)
+                    left -= 1
+                    await yield_budget.pause()
+                if matcher.problems.unreadable:
+                    reason = matcher.problems.unreadable_reason
+                    raise DownloadRefusedError(f"the file would lack records ({reason}): choose other offsets")
+                # An empty chunk lets the response begin although nothing has matched yet.
+                for start in range(0, len(chunk) or 1, CHUNK_BYTES):
+                    yield bytes(chunk[start : start + CHUNK_BYTES])
+                chunk.clear()
+                if scan.is_finished or not left:
+                    return
+
+    @asynccontextmanager
+    async def _open_scan(
+        self, caller: Caller, request: MessageRange, matcher: RecordMatcher
+    ) -> AsyncIterator[TopicScan]:
+        with self._count_reader(caller):
+            view = ClusterView(self._bootstrap)
+            try:
+                yield await TopicScan.open_scan(view, request, matcher)
+            finally:
+                await view.close_channels()
+
+    @contextmanager
+    def _count_reader(self, caller: Caller) -> Iterator[None]:
+        if self._readers.total() >= READERS_MAX or self._readers[caller] >= READERS_PER_CALLER_MAX:
+            raise TooManyReadersError(
+                f"this node runs at most {READERS_MAX} searches, tails and downloads at once, and "
+                f"{READERS_PER_CALLER_MAX} for each user: stop one, or use another node"
+            )
+        self._readers += Counter([caller])
+        try:
+            yield
+        finally:
+            self._readers -= Counter([caller])

@@ -1,0 +1,105 @@
+"""Follows the new records of a topic. If they come faster than a person can read, it skips the older ones."""
+
+import asyncio
+import heapq
+import itertools
+
+from ottla.client.admin import Admin
+from ottla.client.consumer import Consumer
+from ottla.client.errors import UnreadableRecordsError
+from ottla.client.offsets import OffsetSpec
+from ottla.client.records import ConsumerRecord, TopicPartition
+from ottla.cluster.event_loop.yield_budget import YieldBudget
+from ottla.console_worker.messages.partition_scan import memory_of
+from ottla.console_worker.messages.record_matcher import RecordMatcher
+from ottla.console_worker.messages.record_viewer import PREVIEW, RecordViewer
+from ottla.console_worker.messages.requests import (
+    MessageSelection,
+    MessageTailEvent,
+    decode_positions,
+    encode_positions,
+)
+from ottla.console_worker.messages.topic_scan import select_partitions
+
+EVENT_S = 0.25
+SHOWN_MAX = 1000
+"""The number of records in one event."""
+KEPT_BYTES_MAX = 16 << 20
+LAG_MAX = 20_000
+"""A tail that is further behind, in all partitions together, continues at the end."""
+POLLED_MAX = 50
+
+
+class TopicTail:
+    """Serves one request."""
+
+    def __init__(self, consumer: Consumer, selection: MessageSelection, viewer: RecordViewer) -> None:
+        """Raises CelFilterError."""
+        self._consumer = consumer
+        self._selection = selection
+        self._viewer = viewer
+        self._matcher = RecordMatcher(selection, viewer)
+        self._yield_budget = YieldBudget()
+        self._matches: list[tuple[int, int, ConsumerRecord]] = []
+        """A heap by timestamp and arrival. After a pause, one partition's old records may follow another's newest."""
+        self._arrivals = itertools.count()
+        self._kept_bytes = 0
+        self._skipped = 0
+
+    async def start_tail(self, admin: Admin) -> None:
+        """Begin at the request's positions, or else at the end. Raises OttlaError."""
+        topic = self._selection.topic
+        count = len(await self._consumer.partitions_of(topic))
+        partitions = [TopicPartition(topic, each) for each in select_partitions(self._selection, count)]
+        # The high watermarks, where a search ends. From the last stable offsets, its pending records would repeat.
+        ends = await admin.offsets(dict.fromkeys(partitions, OffsetSpec.LATEST))
+        given = decode_positions(self._selection.positions)
+        self._consumer.assign(partitions)
+        for (_, index), end in ends.items():
+            self._consumer.seek((topic, index), min(given.get(index, end.offset), end.offset))
+
+    async def next_event(self) -> MessageTailEvent:
+        """Collect records for EVENT_S. Raises OttlaError."""
+        loop = asyncio.get_running_loop()
+        end_s = loop.time() + EVENT_S
+        while (left_s := end_s - loop.time()) > 0:
+            await self._poll_once(left_s)
+        self._skip_lag()
+        views = []
+        for _, _, record in sorted(self._matches):
+            views.append(await self._viewer.view_record(record, PREVIEW, self._selection.format))
+            await self._yield_budget.pause()
+        positions = {each.partition: self._consumer.position(each) or 0 for each in self._consumer.assignment}
+        event = MessageTailEvent(views, self._skipped, encode_positions(positions), self._matcher.problems)
+        self._matches.clear()
+        self._kept_bytes = self._skipped = 0
+        return event
+
+    async def _poll_once(self, timeout_s: float) -> None:
+        try:
+            records = await self._consumer.poll(timeout_s, POLLED_MAX)
+        except UnreadableRecordsError as error:
+            self._matcher.note_unreadable(error.next_offset - error.offset, str(error))
+            self._consumer.seek((error.topic, error.partition), error.next_offset)
+            return
+        for record in records:
+            await self._yield_budget.pause()
+            if await self._matcher.is_match(record):
+                self._add_match(record)
+
+    def _add_match(self, record: ConsumerRecord) -> None:
+        heapq.heappush(self._matches, (record.timestamp_ms, next(self._arrivals), record))
+        self._kept_bytes += memory_of(record)
+        while len(self._matches) > SHOWN_MAX or (self._kept_bytes > KEPT_BYTES_MAX and len(self._matches) > 1):
+            self._kept_bytes -= memory_of(heapq.heappop(self._matches)[2])
+            self._skipped += 1
+
+    def _skip_lag(self) -> None:
+        lags = {each: self._consumer.lag(each) or 0 for each in self._consumer.assignment}
+        if sum(lags.values()) <= LAG_MAX:
+            return
+        kept = SHOWN_MAX // len(lags)
+        for each, lag in lags.items():
+            if lag > kept:
+                self._consumer.seek(each, (self._consumer.position(each) or 0) + lag - kept)
+                self._skipped += lag - kept
