@@ -1,6 +1,8 @@
-"""Shared test setup: fixed random inputs, and the markers `level` and `needs` (docs/contributing/testing.md)."""
+"""Shared test setup: fixed random inputs, `async def` tests, and the markers (docs/contributing/testing.md)."""
 
+import asyncio
 import gc
+import inspect
 import random
 import signal
 from collections.abc import Generator
@@ -8,6 +10,7 @@ from collections.abc import Generator
 import pytest
 from hypothesis import HealthCheck, settings
 
+from ottla.lab.loop import simulate
 from tests.needs import SKIP_PREFIX, is_available, skip_without
 from tests.stages import STAGES, stage_of
 from tests.support.seeds import FIRST_SEED
@@ -90,6 +93,17 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
             if not is_available(name):
                 skip_without(f"{name}; see docs/contributing/testing.md")
     random.seed(f"{FIRST_SEED} {item.nodeid}")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_pyfunc_call(pyfuncitem: pytest.Function) -> bool | None:
+    """Run an `async def` test on a new event loop: in virtual time if it has that marker, otherwise in real time."""
+    test = pyfuncitem.obj
+    if not inspect.iscoroutinefunction(test):
+        return None
+    run = simulate if pyfuncitem.get_closest_marker("virtual_time") else asyncio.run
+    run(test(**{name: pyfuncitem.funcargs[name] for name in inspect.signature(test).parameters}))
+    return True
 
 
 @pytest.hookimpl(wrapper=True)

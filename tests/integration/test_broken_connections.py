@@ -95,30 +95,27 @@ async def has(member: "subprocess.Popen[str]", count: int) -> None:
     [("over-grpc", OVER_GRPC), ("over-kafka", OVER_KAFKA), ("new-protocol", NEW_PROTOCOL)],
     ids=["over-grpc", "over-kafka", "new-protocol"],
 )
-def test_a_killed_member_is_replaced_long_before_its_session_ends(
+async def test_a_killed_member_is_replaced_long_before_its_session_ends(
     cluster: LocalCluster, name: str, program: str
 ) -> None:
-    async def run() -> None:
-        topic = group = name
-        async with Admin(cluster.bootstrap) as admin:
-            await filled(cluster, admin, topic, partitions=2, records=20)
-        kafka = ",".join(each.kafka for each in cluster.nodes)
-        bootstrap = cluster.bootstrap if program is OVER_GRPC else kafka
-        async with process(program, bootstrap, group) as victim:
-            await has(victim, 2)
-            if program is NEW_PROTOCOL:
-                async with process(program, bootstrap, group) as other:
-                    await has(other, 1)
-                    await has(victim, 1)
-                    victim.kill()
-                    await has(other, 2)
-                return
-            member = Member(cluster.bootstrap, group, [topic])
-            async with member.running():
-                await until(lambda: len(member.partitions) == 1, "both have one")
-                for _ in range(POLLS):
-                    await has(victim, 1)
+    topic = group = name
+    async with Admin(cluster.bootstrap) as admin:
+        await filled(cluster, admin, topic, partitions=2, records=20)
+    kafka = ",".join(each.kafka for each in cluster.nodes)
+    bootstrap = cluster.bootstrap if program is OVER_GRPC else kafka
+    async with process(program, bootstrap, group) as victim:
+        await has(victim, 2)
+        if program is NEW_PROTOCOL:
+            async with process(program, bootstrap, group) as other:
+                await has(other, 1)
+                await has(victim, 1)
                 victim.kill()
-                await until(lambda: len(member.partitions) == 2, "the other is replaced")
-
-    asyncio.run(run())
+                await has(other, 2)
+            return
+        member = Member(cluster.bootstrap, group, [topic])
+        async with member.running():
+            await until(lambda: len(member.partitions) == 1, "both have one")
+            for _ in range(POLLS):
+                await has(victim, 1)
+            victim.kill()
+            await until(lambda: len(member.partitions) == 2, "the other is replaced")

@@ -106,68 +106,56 @@ def _picture(records: list[ConsumerRecord]) -> Mapping[bytes | None, bytes | Non
     return {each.key: each.value for each in records}
 
 
-def test_every_replica_keeps_the_last_value_of_every_key(cluster: LocalCluster) -> None:
+async def test_every_replica_keeps_the_last_value_of_every_key(cluster: LocalCluster) -> None:
     """This includes a replica that was copied from a log with gaps, and all replicas after a crash."""
 
-    async def run() -> None:
-        async with Admin(cluster.bootstrap) as admin:
-            await _make(admin, "kept", [1, 2])
-            wanted = await _fill(cluster.bootstrap, "kept")
-            everything = ROUNDS * KEYS + 60
-            for node in (1, 2, 3):
-                await _lead(admin, "kept", node, [1, 2, 3])
-                found = await _compacted(cluster.bootstrap, "kept", everything // 4)
-                assert _picture(found) == wanted
-            for node in (1, 2, 3):
-                await asyncio.to_thread(cluster.kill, node)
-            await cluster.up()
-            await full_isr(admin, "kept")
-            assert _picture(await _read(cluster.bootstrap, "kept")) == wanted
-
-    asyncio.run(run())
+    async with Admin(cluster.bootstrap) as admin:
+        await _make(admin, "kept", [1, 2])
+        wanted = await _fill(cluster.bootstrap, "kept")
+        everything = ROUNDS * KEYS + 60
+        for node in (1, 2, 3):
+            await _lead(admin, "kept", node, [1, 2, 3])
+            found = await _compacted(cluster.bootstrap, "kept", everything // 4)
+            assert _picture(found) == wanted
+        for node in (1, 2, 3):
+            await asyncio.to_thread(cluster.kill, node)
+        await cluster.up()
+        await full_isr(admin, "kept")
+        assert _picture(await _read(cluster.bootstrap, "kept")) == wanted
 
 
-def test_tombstones_go_when_readers_had_time_to_see_them(cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with Admin(cluster.bootstrap) as admin:
-            await _make(admin, "deleted", [1, 2, 3], delete_retention_ms="300")
-            wanted = await _fill(cluster.bootstrap, "deleted")
-            alive = {key: value for key, value in wanted.items() if value is not None}
-            async with asyncio.timeout(LIMIT_S), Producer(cluster.bootstrap) as producer:
-                number = 0
-                while _picture(await _read(cluster.bootstrap, "deleted")) != alive:
-                    # A log is compacted again only when there is something new in it.
-                    alive[b"filler"] = b"%d" % number + b"." * 500
-                    await producer.send_and_wait("deleted", alive[b"filler"], key=b"filler")
-                    number += 1
-
-    asyncio.run(run())
+async def test_tombstones_go_when_readers_had_time_to_see_them(cluster: LocalCluster) -> None:
+    async with Admin(cluster.bootstrap) as admin:
+        await _make(admin, "deleted", [1, 2, 3], delete_retention_ms="300")
+        wanted = await _fill(cluster.bootstrap, "deleted")
+        alive = {key: value for key, value in wanted.items() if value is not None}
+        async with asyncio.timeout(LIMIT_S), Producer(cluster.bootstrap) as producer:
+            number = 0
+            while _picture(await _read(cluster.bootstrap, "deleted")) != alive:
+                # A log is compacted again only when there is something new in it.
+                alive[b"filler"] = b"%d" % number + b"." * 500
+                await producer.send_and_wait("deleted", alive[b"filler"], key=b"filler")
+                number += 1
 
 
-def test_a_record_without_key_is_refused_by_name(cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap) as producer:
-            await _make(admin, "keyed", [1, 2, 3])
-            with pytest.raises(BrokerError, match="only records with a key") as caught:
-                await producer.send_and_wait("keyed", b"no key")
-            assert caught.value.code is ErrorCode.INVALID_RECORD
-            assert not caught.value.retriable
-            await producer.send_and_wait("keyed", b"value", key=b"key")
-
-    asyncio.run(run())
+async def test_a_record_without_key_is_refused_by_name(cluster: LocalCluster) -> None:
+    async with Admin(cluster.bootstrap) as admin, Producer(cluster.bootstrap) as producer:
+        await _make(admin, "keyed", [1, 2, 3])
+        with pytest.raises(BrokerError, match="only records with a key") as caught:
+            await producer.send_and_wait("keyed", b"no key")
+        assert caught.value.code is ErrorCode.INVALID_RECORD
+        assert not caught.value.retriable
+        await producer.send_and_wait("keyed", b"value", key=b"key")
 
 
-def test_a_topic_can_become_compacted(cluster: LocalCluster, tmp_path: Path) -> None:
+async def test_a_topic_can_become_compacted(cluster: LocalCluster, tmp_path: Path) -> None:
     """Compaction removes the records without a key that were written before the change."""
 
-    async def run() -> None:
-        async with Admin(cluster.bootstrap) as admin:
-            await _make(admin, "turned", [1, 2, 3], cleanup_policy="delete")
-            async with Producer(cluster.bootstrap) as producer:
-                await producer.send_and_wait("turned", b"no key")
-            await admin.alter_topic_configs("turned", set_={"cleanup.policy": "compact"})
-            wanted = await _fill(cluster.bootstrap, "turned")
-            found = await _compacted(cluster.bootstrap, "turned", ROUNDS * KEYS // 4)
-            assert _picture(found) == wanted
-
-    asyncio.run(run())
+    async with Admin(cluster.bootstrap) as admin:
+        await _make(admin, "turned", [1, 2, 3], cleanup_policy="delete")
+        async with Producer(cluster.bootstrap) as producer:
+            await producer.send_and_wait("turned", b"no key")
+        await admin.alter_topic_configs("turned", set_={"cleanup.policy": "compact"})
+        wanted = await _fill(cluster.bootstrap, "turned")
+        found = await _compacted(cluster.bootstrap, "turned", ROUNDS * KEYS // 4)
+        assert _picture(found) == wanted

@@ -54,55 +54,43 @@ async def loaded(cluster: LocalCluster, topic: str) -> AsyncIterator[tuple[Admin
 @pytest.mark.parametrize(
     "role", ["leader", *(pytest.param(each, marks=pytest.mark.level("ci")) for each in ("follower", "controller"))]
 )
-def test_sigkill_of_every_role_loses_nothing(cluster: LocalCluster, role: str) -> None:
-    async def run() -> None:
-        async with loaded(cluster, role) as (admin, more_acks):
-            leads = await leader(admin, role)
-            controller = (await admin.describe_cluster()).controller_id
-            victim = {"leader": leads, "controller": controller, "follower": leads % 3 + 1}[role]
-            await asyncio.to_thread(cluster.kill, victim)
+async def test_sigkill_of_every_role_loses_nothing(cluster: LocalCluster, role: str) -> None:
+    async with loaded(cluster, role) as (admin, more_acks):
+        leads = await leader(admin, role)
+        controller = (await admin.describe_cluster()).controller_id
+        victim = {"leader": leads, "controller": controller, "follower": leads % 3 + 1}[role]
+        await asyncio.to_thread(cluster.kill, victim)
+        await more_acks()
+        cluster.start(victim)
+        await cluster.wait_serving([victim])
+        await full_isr(admin, role)
+
+
+async def test_a_paused_leader_is_replaced_and_comes_back_as_a_follower(cluster: LocalCluster) -> None:
+    async with loaded(cluster, "pause") as (admin, more_acks):
+        victim = await leader(admin, "pause")
+        cluster.pause(victim)
+        try:
             await more_acks()
-            cluster.start(victim)
-            await cluster.wait_serving([victim])
-            await full_isr(admin, role)
-
-    asyncio.run(run())
-
-
-def test_a_paused_leader_is_replaced_and_comes_back_as_a_follower(cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with loaded(cluster, "pause") as (admin, more_acks):
-            victim = await leader(admin, "pause")
-            cluster.pause(victim)
-            try:
-                await more_acks()
-                assert await leader(admin, "pause") != victim
-            finally:
-                cluster.resume(victim)
-            await full_isr(admin, "pause")
-
-    asyncio.run(run())
+            assert await leader(admin, "pause") != victim
+        finally:
+            cluster.resume(victim)
+        await full_isr(admin, "pause")
 
 
-def test_a_planned_stop_is_no_error_to_anybody(cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with loaded(cluster, "stop") as (admin, more_acks):
-            victim = await leader(admin, "stop")
-            await asyncio.to_thread(cluster.stop, victim)
-            await more_acks()
-            cluster.start(victim)
-            await cluster.wait_serving([victim])
-            await full_isr(admin, "stop")
-
-    asyncio.run(run())
+async def test_a_planned_stop_is_no_error_to_anybody(cluster: LocalCluster) -> None:
+    async with loaded(cluster, "stop") as (admin, more_acks):
+        victim = await leader(admin, "stop")
+        await asyncio.to_thread(cluster.stop, victim)
+        await more_acks()
+        cluster.start(victim)
+        await cluster.wait_serving([victim])
+        await full_isr(admin, "stop")
 
 
 @pytest.mark.level("nightly")
-def test_all_nodes_killed_at_once_come_back_with_everything(own_cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with loaded(own_cluster, "all"):
-            await asyncio.gather(*(asyncio.to_thread(own_cluster.kill, node) for node in (1, 2, 3)))
-            await own_cluster.up()
-        assert all(processes.pid(node) for node in own_cluster.nodes)
-
-    asyncio.run(run())
+async def test_all_nodes_killed_at_once_come_back_with_everything(own_cluster: LocalCluster) -> None:
+    async with loaded(own_cluster, "all"):
+        await asyncio.gather(*(asyncio.to_thread(own_cluster.kill, node) for node in (1, 2, 3)))
+        await own_cluster.up()
+    assert all(processes.pid(node) for node in own_cluster.nodes)

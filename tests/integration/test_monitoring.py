@@ -205,42 +205,38 @@ def panels() -> list[tuple[str, str]]:
     ]
 
 
-def test_boards_have_data_and_a_dead_node_raises_an_alert(own_cluster: LocalCluster, prometheus: Prometheus) -> None:
-    async def run() -> None:
-        async with busy(own_cluster):
-            for title, query in [*panels(), *((each, each) for each in BOARD_7589)]:
-                await until(lambda query=query: prometheus.has(query), f"data for {title}: {query}")
-            await until(lambda: prometheus.errors() == [], f"{prometheus.errors()}")
-            assert await asyncio.to_thread(prometheus.value, "count(up{job='ottla'})") == "3"
-            total = "sum(kafka_topic_partitions{topic='watched'})"
-            await until(lambda: prometheus.value(total) == "3", "partitions counted once")
-            await until(lambda: not prometheus.firing(), "peace")
-            own_cluster.kill(2)
-            await until(lambda: prometheus.firing() >= {"OttlaNodeDown", "OttlaUnderReplicated"}, "the alerts")
-            own_cluster.start(2)
-            await until(lambda: not prometheus.firing(), "the end of all alerts")
+async def test_boards_have_data_and_a_dead_node_raises_an_alert(
+    own_cluster: LocalCluster, prometheus: Prometheus
+) -> None:
+    async with busy(own_cluster):
+        for title, query in [*panels(), *((each, each) for each in BOARD_7589)]:
+            await until(lambda query=query: prometheus.has(query), f"data for {title}: {query}")
+        await until(lambda: prometheus.errors() == [], f"{prometheus.errors()}")
+        assert await asyncio.to_thread(prometheus.value, "count(up{job='ottla'})") == "3"
+        total = "sum(kafka_topic_partitions{topic='watched'})"
+        await until(lambda: prometheus.value(total) == "3", "partitions counted once")
+        await until(lambda: not prometheus.firing(), "peace")
+        own_cluster.kill(2)
+        await until(lambda: prometheus.firing() >= {"OttlaNodeDown", "OttlaUnderReplicated"}, "the alerts")
+        own_cluster.start(2)
+        await until(lambda: not prometheus.firing(), "the end of all alerts")
 
-    asyncio.run(run())
 
-
-def test_nothing_is_missed_when_the_controller_is_not_scraped(tmp_path: Path, own_cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with busy(own_cluster), Admin(own_cluster.bootstrap) as admin:
-            controller = (await admin.describe_cluster()).controller_id
-            others = [node for node in own_cluster.nodes if node.node_id != controller]
-            server = Prometheus(tmp_path, only(configured(own_cluster), others))
-            try:
-                lag = "count(kafka_consumergroup_lag_sum{consumergroup='readers'})"
-                await until(lambda: server.value(lag) == "1", "the lag of the group, once")
-                await until(lambda: server.firing() == {"OttlaNodeNotScraped"}, "the one alert")
-                own_cluster.kill(others[0].node_id)
-                await until(lambda: "OttlaUnderReplicated" in server.firing(), "the alert")
-                await until(lambda: server.value(lag) == "1", "the lag, from the other node")
-                assert "OttlaNoController" not in server.firing()
-            finally:
-                server.stop()
-
-    asyncio.run(run())
+async def test_nothing_is_missed_when_the_controller_is_not_scraped(tmp_path: Path, own_cluster: LocalCluster) -> None:
+    async with busy(own_cluster), Admin(own_cluster.bootstrap) as admin:
+        controller = (await admin.describe_cluster()).controller_id
+        others = [node for node in own_cluster.nodes if node.node_id != controller]
+        server = Prometheus(tmp_path, only(configured(own_cluster), others))
+        try:
+            lag = "count(kafka_consumergroup_lag_sum{consumergroup='readers'})"
+            await until(lambda: server.value(lag) == "1", "the lag of the group, once")
+            await until(lambda: server.firing() == {"OttlaNodeNotScraped"}, "the one alert")
+            own_cluster.kill(others[0].node_id)
+            await until(lambda: "OttlaUnderReplicated" in server.firing(), "the alert")
+            await until(lambda: server.value(lag) == "1", "the lag, from the other node")
+            assert "OttlaNoController" not in server.firing()
+        finally:
+            server.stop()
 
 
 def test_each_alert_fires_on_what_it_is_for(tmp_path: Path) -> None:

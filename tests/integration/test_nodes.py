@@ -172,21 +172,18 @@ def test_health_and_reflection_answer(single: LocalCluster) -> None:
     assert {"ottla.v1.LogService", "ottla.v1.AdminService", "ottla.v1.GroupService"} <= names
 
 
-def test_client_mistakes_are_named_in_the_error(single: LocalCluster) -> None:
-    async def run() -> None:
-        async with Admin(single.bootstrap) as admin, Producer(single.bootstrap, max_block_s=5) as producer:
-            await admin.create_topic("t", configs={"max.message.bytes": "1000"})
-            with pytest.raises(BrokerError, match="no topic 'nope'"):
-                await producer.send("nope", b"x")
-            with pytest.raises(RecordTooLargeError, match=r"max\.message\.bytes"):
-                await producer.send_and_wait("t", b"x" * 2000)
-            assert (await producer.send_and_wait("t", b"still works")).offset == 0
-            with pytest.raises(BrokerError, match="replication factor 5"):
-                await admin.create_topic("u", replication_factor=5)
-            with pytest.raises(BrokerError, match="high watermark"):
-                await admin.delete_records("t", 0, 99)
-
-    asyncio.run(run())
+async def test_client_mistakes_are_named_in_the_error(single: LocalCluster) -> None:
+    async with Admin(single.bootstrap) as admin, Producer(single.bootstrap, max_block_s=5) as producer:
+        await admin.create_topic("t", configs={"max.message.bytes": "1000"})
+        with pytest.raises(BrokerError, match="no topic 'nope'"):
+            await producer.send("nope", b"x")
+        with pytest.raises(RecordTooLargeError, match=r"max\.message\.bytes"):
+            await producer.send_and_wait("t", b"x" * 2000)
+        assert (await producer.send_and_wait("t", b"still works")).offset == 0
+        with pytest.raises(BrokerError, match="replication factor 5"):
+            await admin.create_topic("u", replication_factor=5)
+        with pytest.raises(BrokerError, match="high watermark"):
+            await admin.delete_records("t", 0, 99)
 
 
 @pytest.mark.level("nightly")
@@ -262,24 +259,21 @@ def test_a_voter_removed_while_it_was_down_comes_back_with_its_old_folder(patien
 
 
 @pytest.mark.level("nightly")
-def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalCluster) -> None:
-    async def run() -> None:
-        async with Admin(own_cluster.bootstrap) as admin:
-            await admin.create_topic("t")
-        for node in (2, 3):
-            await asyncio.to_thread(own_cluster.kill, node)
-        said = ""
-        # Retry, because a node that gets no CPU time for a second does not answer at all.
-        async with asyncio.timeout(LIMIT_S):
-            while "there is no controller" not in said:
-                with pytest.raises(NoBrokerError) as told:
-                    async with Producer(own_cluster.bootstrap, max_block_s=3) as producer:
-                        await producer.send("t", b"x")
-                said = str(told.value)
-        assert "voters (1, 2 and 3), 2 must be up" in said
-        assert "connection refused" in said
-
-    asyncio.run(run())
+async def test_without_a_majority_clients_are_told_what_is_missing(own_cluster: LocalCluster) -> None:
+    async with Admin(own_cluster.bootstrap) as admin:
+        await admin.create_topic("t")
+    for node in (2, 3):
+        await asyncio.to_thread(own_cluster.kill, node)
+    said = ""
+    # Retry, because a node that gets no CPU time for a second does not answer at all.
+    async with asyncio.timeout(LIMIT_S):
+        while "there is no controller" not in said:
+            with pytest.raises(NoBrokerError) as told:
+                async with Producer(own_cluster.bootstrap, max_block_s=3) as producer:
+                    await producer.send("t", b"x")
+            said = str(told.value)
+    assert "voters (1, 2 and 3), 2 must be up" in said
+    assert "connection refused" in said
 
 
 @pytest.mark.level("nightly")

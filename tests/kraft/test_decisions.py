@@ -11,7 +11,6 @@ from ottla.errors import ErrorCode
 from ottla.kraft.metadata.replies import TopicsCreated
 from ottla.kraft.metadata.requests import AllocateProducerIds, CreateTopics, NewTopic
 from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 
 T = TypeVar("T")
@@ -45,41 +44,37 @@ async def _controller(cluster: SimCluster) -> Broker:
     return next(each for each in cluster.brokers() if each.controller.active)
 
 
-def test_of_two_concurrent_requests_for_a_topic_one_succeeds() -> None:
-    async def run() -> None:
-        cluster = SimCluster(1)
-        controller = (await _controller(cluster)).controller
-        request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))
-        answers = await asyncio.gather(controller.submit(request), controller.submit(request))
-        refusals = []
-        for answer in answers:
-            assert isinstance(answer.reply, TopicsCreated)
-            refusals.append(answer.reply.topics[0].refusal)
-        made, refused = sorted(refusals, key=lambda refusal: refusal is not None)
-        assert made is None
-        assert refused is not None
-        assert refused.code == ErrorCode.TOPIC_ALREADY_EXISTS
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_of_two_concurrent_requests_for_a_topic_one_succeeds() -> None:
+    cluster = SimCluster(1)
+    controller = (await _controller(cluster)).controller
+    request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))
+    answers = await asyncio.gather(controller.submit(request), controller.submit(request))
+    refusals = []
+    for answer in answers:
+        assert isinstance(answer.reply, TopicsCreated)
+        refusals.append(answer.reply.topics[0].refusal)
+    made, refused = sorted(refusals, key=lambda refusal: refusal is not None)
+    assert made is None
+    assert refused is not None
+    assert refused.code == ErrorCode.TOPIC_ALREADY_EXISTS
+    await cluster.stop()
 
 
-def test_requests_complete_although_the_metadata_keeps_changing() -> None:
-    async def run() -> None:
-        cluster = SimCluster(2)
-        broker = await _controller(cluster)
+@pytest.mark.virtual_time
+async def test_requests_complete_although_the_metadata_keeps_changing() -> None:
+    cluster = SimCluster(2)
+    broker = await _controller(cluster)
 
-        async def change_forever() -> None:
-            epoch = broker.image.brokers[broker.node_id].broker_epoch
-            while True:
-                await broker.controller.submit(AllocateProducerIds(node_id=broker.node_id, broker_epoch=epoch))
+    async def change_forever() -> None:
+        epoch = broker.image.brokers[broker.node_id].broker_epoch
+        while True:
+            await broker.controller.submit(AllocateProducerIds(node_id=broker.node_id, broker_epoch=epoch))
 
-        restless = asyncio.create_task(change_forever())
-        request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))
-        async with asyncio.timeout(5):
-            await broker.controller.submit(request)
-        assert "t" in broker.image.topics_by_name
-        restless.cancel()
-        await cluster.stop()
-
-    simulate(run())
+    restless = asyncio.create_task(change_forever())
+    request = CreateTopics(topics=(NewTopic(name="t", partitions=3, replication_factor=3),))
+    async with asyncio.timeout(5):
+        await broker.controller.submit(request)
+    assert "t" in broker.image.topics_by_name
+    restless.cancel()
+    await cluster.stop()

@@ -18,6 +18,8 @@ from ottla.storage.errors import DiskFullError, LogDamagedError, UnreadableFileE
 from tests.kraft.raft.bench import entries_of, snapshot_of
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.virtual_time
+
 
 def _persist(
     *entries: Entry,
@@ -93,23 +95,20 @@ async def _nothing(_: RaftStore) -> None:
     pass
 
 
-def test_persisted_state_survives_a_crash() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        assert store.restored() == Restored(entries=[])
-        entries = [
-            Entry(1, 1, EntryKind.NOOP),
-            Entry(2, 1, EntryKind.COMMAND, b"x"),
-            Entry(3, 4, EntryKind.MEMBERSHIP, b"\0" * 5000),
-        ]
-        await store.persist(_persist(*entries, state=HardState(4, 2)))
-        disk.crash()
-        found = (await RaftStore.open(disk)).restored()
-        assert found.hard_state == HardState(4, 2)
-        assert list(found.entries) == entries
-
-    simulate(scenario())
+async def test_persisted_state_survives_a_crash() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    assert store.restored() == Restored(entries=[])
+    entries = [
+        Entry(1, 1, EntryKind.NOOP),
+        Entry(2, 1, EntryKind.COMMAND, b"x"),
+        Entry(3, 4, EntryKind.MEMBERSHIP, b"\0" * 5000),
+    ]
+    await store.persist(_persist(*entries, state=HardState(4, 2)))
+    disk.crash()
+    found = (await RaftStore.open(disk)).restored()
+    assert found.hard_state == HardState(4, 2)
+    assert list(found.entries) == entries
 
 
 def test_r2_after_a_crash_term_and_vote_are_both_old_or_both_new() -> None:
@@ -219,196 +218,163 @@ def test_r10_a_crash_during_a_snapshot_or_compaction_loses_nothing() -> None:
     _after_every_crash(before, work, check, segment_bytes=500)
 
 
-def test_compaction_deletes_segments_and_older_snapshots() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(2))
-        store = await RaftStore.open(disk, segment_bytes=1000)
-        for round_ in range(5):
-            for entry in entries_of(*(1 for _ in range(100)), after=100 * round_):
-                await store.persist(_persist(entry))
-            index = 100 * round_ + 90
-            await store.save_snapshot(snapshot_of(index, 1, 1), b"state")
-            await store.compact(index - 20)
-        files = [name for name in disk.files() if FOLDER in name]
-        assert len([name for name in files if name.endswith(".checkpoint") and "-" in name[-20:]]) == 1
-        assert disk.used_bytes() < 10_000
-        found = (await RaftStore.open(disk, segment_bytes=1000)).restored()
-        assert found.entries[0].index == 470
-        assert found.entries[-1].index == 500
-
-    simulate(scenario())
+async def test_compaction_deletes_segments_and_older_snapshots() -> None:
+    disk = SimDisk(random.Random(2))
+    store = await RaftStore.open(disk, segment_bytes=1000)
+    for round_ in range(5):
+        for entry in entries_of(*(1 for _ in range(100)), after=100 * round_):
+            await store.persist(_persist(entry))
+        index = 100 * round_ + 90
+        await store.save_snapshot(snapshot_of(index, 1, 1), b"state")
+        await store.compact(index - 20)
+    files = [name for name in disk.files() if FOLDER in name]
+    assert len([name for name in files if name.endswith(".checkpoint") and "-" in name[-20:]]) == 1
+    assert disk.used_bytes() < 10_000
+    found = (await RaftStore.open(disk, segment_bytes=1000)).restored()
+    assert found.entries[0].index == 470
+    assert found.entries[-1].index == 500
 
 
-def test_a_snapshot_can_be_copied_to_another_store() -> None:
-    async def scenario() -> None:
-        data = bytes(range(256)) * 10
-        snapshot = snapshot_of(7, 2, 1, 2, data=data)
-        source = await RaftStore.open(SimDisk(random.Random(1)))
-        await source.persist(_persist(*entries_of(*(2 for _ in range(7)))))
-        await source.save_snapshot(snapshot, data)
-        target = await RaftStore.open(SimDisk(random.Random(2)))
-        for offset in range(0, len(data), 1000):
-            length = min(1000, len(data) - offset)
-            chunk = source.read_chunk(ChunkToSend(1, 2, 2, snapshot, offset, length, DirectoryIds()))
-            assert chunk is not None
-            target.write_chunk(ChunkReceived(snapshot, offset, chunk))
-        await target.persist(_persist(snapshot=snapshot))
-        assert target.snapshot_data() == data
-        other = snapshot_of(8, 2, 1, 2, data=data)
-        assert source.read_chunk(ChunkToSend(1, 2, 2, other, 0, 10, DirectoryIds())) is None, "this is another snapshot"
-
-    simulate(scenario())
+async def test_a_snapshot_can_be_copied_to_another_store() -> None:
+    data = bytes(range(256)) * 10
+    snapshot = snapshot_of(7, 2, 1, 2, data=data)
+    source = await RaftStore.open(SimDisk(random.Random(1)))
+    await source.persist(_persist(*entries_of(*(2 for _ in range(7)))))
+    await source.save_snapshot(snapshot, data)
+    target = await RaftStore.open(SimDisk(random.Random(2)))
+    for offset in range(0, len(data), 1000):
+        length = min(1000, len(data) - offset)
+        chunk = source.read_chunk(ChunkToSend(1, 2, 2, snapshot, offset, length, DirectoryIds()))
+        assert chunk is not None
+        target.write_chunk(ChunkReceived(snapshot, offset, chunk))
+    await target.persist(_persist(snapshot=snapshot))
+    assert target.snapshot_data() == data
+    other = snapshot_of(8, 2, 1, 2, data=data)
+    assert source.read_chunk(ChunkToSend(1, 2, 2, other, 0, 10, DirectoryIds())) is None, "this is another snapshot"
 
 
-def test_a_restarted_transfer_discards_the_first_attempt() -> None:
-    async def scenario() -> None:
-        store = await RaftStore.open(SimDisk(random.Random(1)))
-        first, second = snapshot_of(5, 1, 1, data=b"aaaaaaaa"), snapshot_of(6, 1, 1, data=b"bbbb")
-        store.write_chunk(ChunkReceived(first, 0, b"aaaa"))
-        store.write_chunk(ChunkReceived(second, 0, b"bbbb"))
-        await store.persist(_persist(snapshot=second))
-        assert store.snapshot_data() == b"bbbb"
-
-    simulate(scenario())
+async def test_a_restarted_transfer_discards_the_first_attempt() -> None:
+    store = await RaftStore.open(SimDisk(random.Random(1)))
+    first, second = snapshot_of(5, 1, 1, data=b"aaaaaaaa"), snapshot_of(6, 1, 1, data=b"bbbb")
+    store.write_chunk(ChunkReceived(first, 0, b"aaaa"))
+    store.write_chunk(ChunkReceived(second, 0, b"bbbb"))
+    await store.persist(_persist(snapshot=second))
+    assert store.snapshot_data() == b"bbbb"
 
 
-def test_the_later_of_two_snapshots_is_installed() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        first, second = snapshot_of(5, 1, 1, data=b"aaaa"), snapshot_of(9, 1, 1, data=b"bbbb")
-        await _receive(store, first, b"aaaa")
-        await _receive(store, second, b"bbbb")
-        await store.persist(deque([Persist(1, None, first, None, ()), Persist(2, None, second, None, ())]))
-        disk.crash()
-        reopened = await RaftStore.open(disk)
-        assert reopened.restored().snapshot == second
-        assert reopened.snapshot_data() == b"bbbb"
-
-    simulate(scenario())
+async def test_the_later_of_two_snapshots_is_installed() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    first, second = snapshot_of(5, 1, 1, data=b"aaaa"), snapshot_of(9, 1, 1, data=b"bbbb")
+    await _receive(store, first, b"aaaa")
+    await _receive(store, second, b"bbbb")
+    await store.persist(deque([Persist(1, None, first, None, ()), Persist(2, None, second, None, ())]))
+    disk.crash()
+    reopened = await RaftStore.open(disk)
+    assert reopened.restored().snapshot == second
+    assert reopened.snapshot_data() == b"bbbb"
 
 
-def test_a_damaged_vote_raises_an_error() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        await store.persist(_persist(state=HardState(3, 1)))
-        disk.flip_bit(f"{FOLDER}/quorum-state", 15)
-        with pytest.raises(UnreadableFileError, match="quorum-state"):
-            await RaftStore.open(disk)
-
-    simulate(scenario())
+async def test_a_damaged_vote_raises_an_error() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    await store.persist(_persist(state=HardState(3, 1)))
+    disk.flip_bit(f"{FOLDER}/quorum-state", 15)
+    with pytest.raises(UnreadableFileError, match="quorum-state"):
+        await RaftStore.open(disk)
 
 
 @pytest.mark.parametrize("position", [3, 30, -1])
-def test_the_error_for_a_damaged_snapshot_names_it_and_nothing_is_deleted(position: int) -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        await store.persist(_persist(*entries_of(1, 1, 1)))
-        await store.save_snapshot(snapshot_of(2, 1, 1), b"state")
-        (path,) = [name for name in disk.files() if name.endswith("-0000000001.checkpoint")]
-        size = len(disk.files()[path])
-        disk.flip_bit(path, position % size)
-        files = set(disk.files())
-        with pytest.raises(UnreadableFileError, match=r"-0000000001\.checkpoint"):
-            (await RaftStore.open(disk)).snapshot_data()
-        assert set(disk.files()) >= files
-
-    simulate(scenario())
+async def test_the_error_for_a_damaged_snapshot_names_it_and_nothing_is_deleted(position: int) -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    await store.persist(_persist(*entries_of(1, 1, 1)))
+    await store.save_snapshot(snapshot_of(2, 1, 1), b"state")
+    (path,) = [name for name in disk.files() if name.endswith("-0000000001.checkpoint")]
+    size = len(disk.files()[path])
+    disk.flip_bit(path, position % size)
+    files = set(disk.files())
+    with pytest.raises(UnreadableFileError, match=r"-0000000001\.checkpoint"):
+        (await RaftStore.open(disk)).snapshot_data()
+    assert set(disk.files()) >= files
 
 
-def test_a_voter_whose_log_was_deleted_does_not_start_with_an_empty_one() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        await (await RaftStore.open(disk)).persist(_persist(*entries_of(1), state=HardState(term=1)))
-        await disk.remove(next(name for name in disk.files() if name.endswith(".log")))
-        with pytest.raises(LogDamagedError, match="has a vote but no log"):
-            await RaftStore.open(disk)
-
-    simulate(scenario())
+async def test_a_voter_whose_log_was_deleted_does_not_start_with_an_empty_one() -> None:
+    disk = SimDisk(random.Random(1))
+    await (await RaftStore.open(disk)).persist(_persist(*entries_of(1), state=HardState(term=1)))
+    await disk.remove(next(name for name in disk.files() if name.endswith(".log")))
+    with pytest.raises(LogDamagedError, match="has a vote but no log"):
+        await RaftStore.open(disk)
 
 
-def test_missing_entries_between_snapshot_and_log_raise_an_error() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk, segment_bytes=200)
-        for entry in entries_of(*(1 for _ in range(20))):
-            await store.persist(_persist(entry))
-        await store.save_snapshot(snapshot_of(15, 1, 1), b"state")
-        await store.compact(15)
-        (path,) = [name for name in disk.files() if name.endswith("-0000000001.checkpoint")]
-        await disk.remove(path)
-        with pytest.raises(LogDamagedError, match="entries 1 to 14"):
-            await RaftStore.open(disk, segment_bytes=200)
-
-    simulate(scenario())
+async def test_missing_entries_between_snapshot_and_log_raise_an_error() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk, segment_bytes=200)
+    for entry in entries_of(*(1 for _ in range(20))):
+        await store.persist(_persist(entry))
+    await store.save_snapshot(snapshot_of(15, 1, 1), b"state")
+    await store.compact(15)
+    (path,) = [name for name in disk.files() if name.endswith("-0000000001.checkpoint")]
+    await disk.remove(path)
+    with pytest.raises(LogDamagedError, match="entries 1 to 14"):
+        await RaftStore.open(disk, segment_bytes=200)
 
 
-def test_s1_after_a_failed_sync_nothing_more_is_persisted() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        disk.fail_next_sync()
-        with pytest.raises(OttlaError):
-            await store.persist(_persist(*entries_of(1)))
-        with pytest.raises(OttlaError):
-            await store.persist(_persist(*entries_of(1, 1)[1:]))
-
-    simulate(scenario())
+async def test_s1_after_a_failed_sync_nothing_more_is_persisted() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    disk.fail_next_sync()
+    with pytest.raises(OttlaError):
+        await store.persist(_persist(*entries_of(1)))
+    with pytest.raises(OttlaError):
+        await store.persist(_persist(*entries_of(1, 1)[1:]))
 
 
-def test_writes_that_failed_on_a_full_disk_can_be_repeated() -> None:
-    async def scenario() -> None:
-        disk = SimDisk(random.Random(1))
-        store = await RaftStore.open(disk)
-        disk.capacity = disk.used_bytes() + 300
-        entries = [Entry(index, 1, EntryKind.COMMAND, b"x" * 100) for index in range(1, 6)]
-        persists = deque(Persist(entry.index, HardState(1, entry.index), None, None, (entry,)) for entry in entries)
-        with pytest.raises(DiskFullError):
-            await store.persist(persists)
-        assert 0 < len(persists) <= 5
-        disk.capacity = None
+async def test_writes_that_failed_on_a_full_disk_can_be_repeated() -> None:
+    disk = SimDisk(random.Random(1))
+    store = await RaftStore.open(disk)
+    disk.capacity = disk.used_bytes() + 300
+    entries = [Entry(index, 1, EntryKind.COMMAND, b"x" * 100) for index in range(1, 6)]
+    persists = deque(Persist(entry.index, HardState(1, entry.index), None, None, (entry,)) for entry in entries)
+    with pytest.raises(DiskFullError):
         await store.persist(persists)
-        disk.crash()
-        found = (await RaftStore.open(disk)).restored()
-        assert list(found.entries) == entries
-        assert found.hard_state == HardState(1, 5)
-
-    simulate(scenario())
+    assert 0 < len(persists) <= 5
+    disk.capacity = None
+    await store.persist(persists)
+    disk.crash()
+    found = (await RaftStore.open(disk)).restored()
+    assert list(found.entries) == entries
+    assert found.hard_state == HardState(1, 5)
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: int) -> None:
+async def test_r11_concurrent_appends_and_snapshots_keep_every_index_once(seed: int) -> None:
     """redpanda 189098d7ee: appends during a truncation of the log's beginning."""
 
-    async def scenario() -> None:
-        rng = random.Random(seed)
-        disk = SimDisk(rng, sync_seconds=(0.0, 0.01))
-        store = await RaftStore.open(disk, segment_bytes=400)
-        writer = StoreWriter(store, lambda: None)
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(writer.run_writes())
-            last = 0
-            for sequence in range(1, 80):
-                entries = entries_of(*(1 for _ in range(rng.randrange(1, 4))), after=last)
-                last = entries[-1].index
-                writer.persist(Persist(sequence, None, None, None, tuple(entries)))
-                await asyncio.sleep(rng.uniform(0, 0.01))
-                durable = store.restored().entries[-1].index if writer.persisted_sequence else 0
-                if not writer.saving_snapshot and durable > 5:
-                    snapshot = snapshot_of(durable - 2, 1, 1)
-                    writer.save_snapshot(snapshot, b"state", _keep_behind(durable - 4))
-            writer.stop()
-        assert writer.persisted_sequence == 79
-        disk.crash()
-        found = (await RaftStore.open(disk, segment_bytes=400)).restored()
-        indexes = [entry.index for entry in found.entries]
-        assert indexes == list(range(indexes[0], last + 1))
-        assert found.snapshot is not None
-        assert indexes[0] <= found.snapshot.index + 1
-
-    simulate(scenario())
+    rng = random.Random(seed)
+    disk = SimDisk(rng, sync_seconds=(0.0, 0.01))
+    store = await RaftStore.open(disk, segment_bytes=400)
+    writer = StoreWriter(store, lambda: None)
+    async with asyncio.TaskGroup() as tasks:
+        tasks.create_task(writer.run_writes())
+        last = 0
+        for sequence in range(1, 80):
+            entries = entries_of(*(1 for _ in range(rng.randrange(1, 4))), after=last)
+            last = entries[-1].index
+            writer.persist(Persist(sequence, None, None, None, tuple(entries)))
+            await asyncio.sleep(rng.uniform(0, 0.01))
+            durable = store.restored().entries[-1].index if writer.persisted_sequence else 0
+            if not writer.saving_snapshot and durable > 5:
+                snapshot = snapshot_of(durable - 2, 1, 1)
+                writer.save_snapshot(snapshot, b"state", _keep_behind(durable - 4))
+        writer.stop()
+    assert writer.persisted_sequence == 79
+    disk.crash()
+    found = (await RaftStore.open(disk, segment_bytes=400)).restored()
+    indexes = [entry.index for entry in found.entries]
+    assert indexes == list(range(indexes[0], last + 1))
+    assert found.snapshot is not None
+    assert indexes[0] <= found.snapshot.index + 1
 
 
 def _keep_behind(first: int) -> Callable[[SnapshotMeta], int]:
@@ -416,37 +382,34 @@ def _keep_behind(first: int) -> Callable[[SnapshotMeta], int]:
 
 
 @pytest.mark.parametrize("seed", seeds(60))
-def test_random_writes_with_power_failures_match_a_list(seed: int) -> None:
-    async def scenario() -> None:
-        rng = random.Random(seed)
-        disk = SimDisk(rng)
-        store = await RaftStore.open(disk, segment_bytes=600)
-        log: list[Entry] = []
-        term = 1
-        for sequence in range(1, 40):
-            term += rng.random() < 0.3
-            cut = rng.randrange(1, len(log) + 1) if log and rng.random() < 0.3 else None
-            kept = log if cut is None else log[: cut - 1]
-            new = [Entry(len(kept) + 1 + n, term, EntryKind.COMMAND, b"%d" % sequence) for n in range(3)]
-            candidate = [*kept, *new]
-            if rng.random() < 0.2:
-                _fail_at(disk, rng.randrange(3))
-            try:
-                await store.persist(_persist(*new, cut=cut, state=HardState(term, None), sequence=sequence))
-                log = candidate
-            except (CrashError, OttlaError):
-                disk.on_step = None
-                disk.crash()
-                store = await RaftStore.open(disk, segment_bytes=600)
-                found = list(store.restored().entries)
-                assert _is_one_of(found, log, kept, candidate)
-                log = found
+async def test_random_writes_with_power_failures_match_a_list(seed: int) -> None:
+    rng = random.Random(seed)
+    disk = SimDisk(rng)
+    store = await RaftStore.open(disk, segment_bytes=600)
+    log: list[Entry] = []
+    term = 1
+    for sequence in range(1, 40):
+        term += rng.random() < 0.3
+        cut = rng.randrange(1, len(log) + 1) if log and rng.random() < 0.3 else None
+        kept = log if cut is None else log[: cut - 1]
+        new = [Entry(len(kept) + 1 + n, term, EntryKind.COMMAND, b"%d" % sequence) for n in range(3)]
+        candidate = [*kept, *new]
+        if rng.random() < 0.2:
+            _fail_at(disk, rng.randrange(3))
+        try:
+            await store.persist(_persist(*new, cut=cut, state=HardState(term, None), sequence=sequence))
+            log = candidate
+        except (CrashError, OttlaError):
             disk.on_step = None
-        disk.crash()
-        store = await RaftStore.open(disk, segment_bytes=600)
-        assert list(store.restored().entries) == log
-
-    simulate(scenario())
+            disk.crash()
+            store = await RaftStore.open(disk, segment_bytes=600)
+            found = list(store.restored().entries)
+            assert _is_one_of(found, log, kept, candidate)
+            log = found
+        disk.on_step = None
+    disk.crash()
+    store = await RaftStore.open(disk, segment_bytes=600)
+    assert list(store.restored().entries) == log
 
 
 def _is_one_of(found: Sequence[Entry], old: Sequence[Entry], kept: Sequence[Entry], new: Sequence[Entry]) -> bool:

@@ -25,21 +25,19 @@ async def store_with(disk: SimDisk, count: int) -> RaftStore:
 
 
 @pytest.mark.parametrize("count", [3, 400])
-def test_a_log_that_was_cut_anywhere_is_refused_until_the_bound_is_deleted(count: int) -> None:
-    async def run() -> None:
-        disk = SimDisk(random.Random(0))
-        await store_with(disk, count)
-        assert len(disk.read_file(BOUND)) <= synced_end.BYTES_MAX
-        [(path, content)] = [each for each in disk.files().items() if each[0].endswith(".log")]
-        for size in range(len(content) - 1, -1, -1 if count == 3 else -9999):
-            disk.kill()
-            disk.overwrite(path, content[:size])
-            with pytest.raises(LogDamagedError, match=f"{path} ends at .* entry {count} had been synced"):
-                await RaftStore.open(disk)
-        await disk.remove(BOUND)
-        assert len((await RaftStore.open(disk)).restored().entries) < count
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_log_that_was_cut_anywhere_is_refused_until_the_bound_is_deleted(count: int) -> None:
+    disk = SimDisk(random.Random(0))
+    await store_with(disk, count)
+    assert len(disk.read_file(BOUND)) <= synced_end.BYTES_MAX
+    [(path, content)] = [each for each in disk.files().items() if each[0].endswith(".log")]
+    for size in range(len(content) - 1, -1, -1 if count == 3 else -9999):
+        disk.kill()
+        disk.overwrite(path, content[:size])
+        with pytest.raises(LogDamagedError, match=f"{path} ends at .* entry {count} had been synced"):
+            await RaftStore.open(disk)
+    await disk.remove(BOUND)
+    assert len((await RaftStore.open(disk)).restored().entries) < count
 
 
 def test_a_log_that_the_leader_has_truncated_opens_after_a_power_loss() -> None:
@@ -54,12 +52,10 @@ def test_a_log_that_the_leader_has_truncated_opens_after_a_power_loss() -> None:
         simulate(run(seed))
 
 
-def test_a_damaged_bound_does_not_refuse_an_intact_log() -> None:
-    async def run() -> None:
-        disk = SimDisk(random.Random(0))
-        await store_with(disk, 3)
-        disk.kill()
-        disk.flip_bit(BOUND, 0)
-        assert len((await RaftStore.open(disk)).restored().entries) == 3
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_damaged_bound_does_not_refuse_an_intact_log() -> None:
+    disk = SimDisk(random.Random(0))
+    await store_with(disk, 3)
+    disk.kill()
+    disk.flip_bit(BOUND, 0)
+    assert len((await RaftStore.open(disk)).restored().entries) == 3

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from ottla.common.callbacks import Callbacks
 from ottla.common.histogram import Durations
 from ottla.kraft.health_watch import HealthWatch
@@ -15,7 +17,6 @@ from ottla.kraft.metadata.soft_state.broker_leases import BrokerLeases
 from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.ready import LeadershipFact, Role
-from ottla.lab.loop import simulate
 from tests.support.clocks import SetClock
 
 
@@ -31,32 +32,30 @@ class Leases(BrokerLeases):
         super().take_over(image, now_ms, suspects)
 
 
-def test_the_previous_controller_is_suspected() -> None:
+@pytest.mark.virtual_time
+async def test_the_previous_controller_is_suspected() -> None:
     """It may have died, so it gets a shorter lease than the other brokers."""
 
-    async def run() -> None:
-        leases = Leases()
-        node = SimpleNamespace(applied_index=0, last_index=0)
-        driver: Any = SimpleNamespace(node_id=1, node=node, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
-        nobody: Any = SimpleNamespace(dead=())
-        disk: Any = None
-        controller = QuorumController(
-            Controller(random.Random(1), {}, random.Random(2)),
-            leases,
-            HealthWatch(driver, SetClock(), {}, 100),
-            MetadataCache(MetadataImage(cluster_id="c")),
-            driver,
-            nobody,
-            SetClock(),
-            disk,
-            Durations(),
-        )
-        for term, leader_id in enumerate((2, None, 3, 3, None, 1)):
-            role = Role.LEADER if leader_id == 1 else Role.FOLLOWER
-            driver.on_leadership.run(LeadershipFact(0, term, role, leader_id, "a test"))
-        running = asyncio.get_running_loop().create_task(controller.run_controller())
-        await asyncio.sleep(0.001)
-        running.cancel()
-        assert leases.suspects == [{3}]
-
-    simulate(run())
+    leases = Leases()
+    node = SimpleNamespace(applied_index=0, last_index=0)
+    driver: Any = SimpleNamespace(node_id=1, node=node, on_leadership=Callbacks(), read=lambda: asyncio.sleep(0))
+    nobody: Any = SimpleNamespace(dead=())
+    disk: Any = None
+    controller = QuorumController(
+        Controller(random.Random(1), {}, random.Random(2)),
+        leases,
+        HealthWatch(driver, SetClock(), {}, 100),
+        MetadataCache(MetadataImage(cluster_id="c")),
+        driver,
+        nobody,
+        SetClock(),
+        disk,
+        Durations(),
+    )
+    for term, leader_id in enumerate((2, None, 3, 3, None, 1)):
+        role = Role.LEADER if leader_id == 1 else Role.FOLLOWER
+        driver.on_leadership.run(LeadershipFact(0, term, role, leader_id, "a test"))
+    running = asyncio.get_running_loop().create_task(controller.run_controller())
+    await asyncio.sleep(0.001)
+    running.cancel()
+    assert leases.suspects == [{3}]

@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from ottla.errors import OttlaError
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC, create_topic, leader_of, produce_once, until_in_sync
@@ -46,19 +45,17 @@ async def _produce(cluster: SimCluster, partition: int) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(4))
-def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) -> None:
-    async def run() -> None:
-        cluster = SimCluster(seed)
-        cluster.start_all()
-        await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
-        await until_in_sync(cluster, PARTITIONS)
+@pytest.mark.virtual_time
+async def test_a_checkpoint_that_syncs_first_holds_up_no_acknowledgement(seed: int) -> None:
+    cluster = SimCluster(seed)
+    cluster.start_all()
+    await create_topic(cluster, cluster.stream("admin"), PARTITIONS, min_isr=2)
+    await until_in_sync(cluster, PARTITIONS)
+    for partition in range(PARTITIONS):
+        await until(lambda at=partition: _is_led(cluster, at), 10, "a leader that serves")
+    housekeeping = asyncio.create_task(_run_housekeeping(cluster))
+    async with asyncio.TaskGroup() as tasks:
         for partition in range(PARTITIONS):
-            await until(lambda at=partition: _is_led(cluster, at), 10, "a leader that serves")
-        housekeeping = asyncio.create_task(_run_housekeeping(cluster))
-        async with asyncio.TaskGroup() as tasks:
-            for partition in range(PARTITIONS):
-                tasks.create_task(_produce(cluster, partition))
-        housekeeping.cancel()
-        await cluster.stop()
-
-    simulate(run())
+            tasks.create_task(_produce(cluster, partition))
+    housekeeping.cancel()
+    await cluster.stop()

@@ -18,6 +18,8 @@ from tests.simulation.object_storage.backed_up import numbered
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
+
 HOUR_MS = 3_600_000
 DAY_MS = 24 * HOUR_MS
 BATCHES = 30
@@ -95,30 +97,27 @@ def starts(cluster: SimCluster) -> set[int]:
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
 @pytest.mark.parametrize("days", [9, -9])
-def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
+async def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None:
     """A clock that was nine days ahead for ten seconds used to delete 1,402 records."""
 
-    async def run() -> None:
-        cluster = await started(1, nodes)
-        node = cluster.node(leader_id(cluster) or 0)
-        node.clock_off_ms = days * DAY_MS
-        assert node.broker is not None
-        assert not agrees(node.broker), "against its own monotonic clock it counts at once"
-        await asyncio.sleep(10.0)
-        assert starts(cluster) == {0}
-        now_ms = cluster.wall_ms()
-        for broker in cluster.brokers():
-            # A single node cannot tell which time is right, and using the later one does no harm.
-            alone = nodes == 1 and days > 0
-            assert alone or abs(broker.clock.wall_ms() - now_ms) < DIFFERS_MS
-        await produce(cluster, node.broker, b"judged by the right time")
-        node.clock_off_ms = 0
-        await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
-        await asyncio.sleep(5.0)
-        assert starts(cluster) == {0}
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await started(1, nodes)
+    node = cluster.node(leader_id(cluster) or 0)
+    node.clock_off_ms = days * DAY_MS
+    assert node.broker is not None
+    assert not agrees(node.broker), "against its own monotonic clock it counts at once"
+    await asyncio.sleep(10.0)
+    assert starts(cluster) == {0}
+    now_ms = cluster.wall_ms()
+    for broker in cluster.brokers():
+        # A single node cannot tell which time is right, and using the later one does no harm.
+        alone = nodes == 1 and days > 0
+        assert alone or abs(broker.clock.wall_ms() - now_ms) < DIFFERS_MS
+    await produce(cluster, node.broker, b"judged by the right time")
+    node.clock_off_ms = 0
+    await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
+    await asyncio.sleep(5.0)
+    assert starts(cluster) == {0}
+    await cluster.stop()
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3])
@@ -170,42 +169,36 @@ def test_a_wrong_clock_is_reported_and_with_two_nodes_both_are() -> None:
 
 @pytest.mark.parametrize("power_loss", [True, False])
 @pytest.mark.parametrize("days", [9, -9, -19_000])
-def test_a_node_that_starts_with_a_wrong_clock_deletes_nothing(days: int, power_loss: bool) -> None:
+async def test_a_node_that_starts_with_a_wrong_clock_deletes_nothing(days: int, power_loss: bool) -> None:
     """Only the other nodes show that its clock is wrong. Correcting the clock does not age its logs either."""
 
-    async def run() -> None:
-        cluster = await started(3, 3)
-        node = cluster.node(3)
-        await (node.cut_power() if power_loss else node.kill())
-        node.clock_off_ms = days * DAY_MS
-        node.start()
-        await until(lambda: node.broker is not None, 5.0, "its start")
-        await asyncio.sleep(15.0)
-        assert node.broker is not None
-        assert not agrees(node.broker)
-        assert starts(cluster) == {0}
-        node.clock_off_ms = 0
-        await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
-        await asyncio.sleep(5.0)
-        assert starts(cluster) == {0}
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await started(3, 3)
+    node = cluster.node(3)
+    await (node.cut_power() if power_loss else node.kill())
+    node.clock_off_ms = days * DAY_MS
+    node.start()
+    await until(lambda: node.broker is not None, 5.0, "its start")
+    await asyncio.sleep(15.0)
+    assert node.broker is not None
+    assert not agrees(node.broker)
+    assert starts(cluster) == {0}
+    node.clock_off_ms = 0
+    await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
+    await asyncio.sleep(5.0)
+    assert starts(cluster) == {0}
+    await cluster.stop()
 
 
-def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
+async def test_a_clock_that_was_set_right_everywhere_is_believed() -> None:
     """All clocks were wrong by the same amount: the nodes agree again within a few heartbeats."""
 
-    async def run() -> None:
-        cluster = await started(4, 3)
-        for node in cluster.nodes:
-            node.clock_off_ms = 2 * HOUR_MS
-        await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
-        for broker in cluster.brokers():
-            assert broker.clock.wall_ms() - cluster.wall_ms() > HOUR_MS
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await started(4, 3)
+    for node in cluster.nodes:
+        node.clock_off_ms = 2 * HOUR_MS
+    await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
+    for broker in cluster.brokers():
+        assert broker.clock.wall_ms() - cluster.wall_ms() > HOUR_MS
+    await cluster.stop()
 
 
 @pytest.mark.parametrize("nodes", [1, 3])
@@ -276,19 +269,16 @@ def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
 
 
 @pytest.mark.parametrize("has_crashed", [True, False])
-def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_logs(has_crashed: bool) -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2, 3)) as cluster:
-            await cluster.fill(range(10))
-            await (cluster.kill(1) if has_crashed else cluster.node(1).leave())
-            await cluster.kill(2, 3)
-            cluster.node(1).clock_off_ms = -30 * DAY_MS
-            cluster.node(1).start()
-            await asyncio.sleep(2.0)
-            await cluster.node(1).leave()
-            cluster.node(1).clock_off_ms = 0
-            await cluster.start(1, 2, 3)
-            await asyncio.sleep(5.0)
-            assert starts(cluster) == {0}
-
-    simulate(run())
+async def test_a_start_with_a_wrong_clock_and_without_a_quorum_does_not_age_the_logs(has_crashed: bool) -> None:
+    async with replicated_topic((1, 2, 3)) as cluster:
+        await cluster.fill(range(10))
+        await (cluster.kill(1) if has_crashed else cluster.node(1).leave())
+        await cluster.kill(2, 3)
+        cluster.node(1).clock_off_ms = -30 * DAY_MS
+        cluster.node(1).start()
+        await asyncio.sleep(2.0)
+        await cluster.node(1).leave()
+        cluster.node(1).clock_off_ms = 0
+        await cluster.start(1, 2, 3)
+        await asyncio.sleep(5.0)
+        assert starts(cluster) == {0}

@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, GroupLag
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
@@ -11,6 +13,8 @@ from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC, create_topic, leader_of
 from tests.simulation.groups import commit, create_offsets_topic, serving
 from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def write(cluster: SimCluster, partition: int, records: int) -> Broker:
@@ -51,23 +55,20 @@ async def _with_a_lagging_group(seed: int) -> tuple[SimCluster, Broker]:
     return cluster, leader
 
 
-def test_any_node_knows_how_far_a_group_is_behind() -> None:
+async def test_any_node_knows_how_far_a_group_is_behind() -> None:
     """The lag is reported in records, and as the age in seconds of the next record."""
 
-    async def run() -> None:
-        cluster, _ = await _with_a_lagging_group(11)
-        await asyncio.sleep(25)
-        for broker in cluster.brokers():
-            facts = await broker.survey.facts()
-            assert facts.offsets[TOPIC, 0] == (0, 15)
-            assert facts.offsets[TOPIC, 1] == (0, 3)
-            behind = _lag(facts, 0)
-            assert (behind.offset, behind.lag) == (10, 5)
-            assert 30 <= behind.lag_s < 32
-            assert (_lag(facts, 1).lag, _lag(facts, 1).lag_s) == (0, 0)
-        await cluster.stop()
-
-    simulate(run())
+    cluster, _ = await _with_a_lagging_group(11)
+    await asyncio.sleep(25)
+    for broker in cluster.brokers():
+        facts = await broker.survey.facts()
+        assert facts.offsets[TOPIC, 0] == (0, 15)
+        assert facts.offsets[TOPIC, 1] == (0, 3)
+        behind = _lag(facts, 0)
+        assert (behind.offset, behind.lag) == (10, 5)
+        assert 30 <= behind.lag_s < 32
+        assert (_lag(facts, 1).lag, _lag(facts, 1).lag_s) == (0, 0)
+    await cluster.stop()
 
 
 def test_nothing_is_reported_for_an_unresponsive_node() -> None:
@@ -89,40 +90,34 @@ def test_nothing_is_reported_for_an_unresponsive_node() -> None:
     assert next(filter(None, (simulate(lags(seed)) for seed in range(12, 32)))) == [-1]
 
 
-def test_concurrent_requests_share_one_response() -> None:
-    async def run() -> None:
-        cluster, _ = await _with_a_lagging_group(13)
-        broker = cluster.brokers()[0]
-        first, second = await asyncio.gather(broker.survey.facts(), broker.survey.facts())
-        assert first is second
-        await asyncio.sleep(1)
-        assert await broker.survey.facts() is not first
-        await cluster.stop()
-
-    simulate(run())
+async def test_concurrent_requests_share_one_response() -> None:
+    cluster, _ = await _with_a_lagging_group(13)
+    broker = cluster.brokers()[0]
+    first, second = await asyncio.gather(broker.survey.facts(), broker.survey.facts())
+    assert first is second
+    await asyncio.sleep(1)
+    assert await broker.survey.facts() is not first
+    await cluster.stop()
 
 
-def test_the_first_live_scraped_node_reports_the_cluster() -> None:
+async def test_the_first_live_scraped_node_reports_the_cluster() -> None:
     """Another node takes over when that node does not respond, even before its lease has expired."""
 
-    async def run() -> None:
-        cluster = SimCluster(14)
-        cluster.start_all()
-        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
+    cluster = SimCluster(14)
+    cluster.start_all()
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
 
-        async def told_by(*scraped: int) -> list[int]:
-            found = {each.node_id: each for each in cluster.brokers()}
-            await asyncio.sleep(15)
-            return [each for each in scraped if await found[each].survey.is_scraped_first()]
+    async def told_by(*scraped: int) -> list[int]:
+        found = {each.node_id: each for each in cluster.brokers()}
+        await asyncio.sleep(15)
+        return [each for each in scraped if await found[each].survey.is_scraped_first()]
 
-        for _ in range(3):
-            await told_by(2, 3)
-        assert await told_by(2, 3) == [2]
-        for other in (1, 3):
-            cluster.cut(2, other)
-            cluster.cut(other, 2)
-        assert 3 in await told_by(2, 3)
-        cluster.heal_all()
-        await cluster.stop()
-
-    simulate(run())
+    for _ in range(3):
+        await told_by(2, 3)
+    assert await told_by(2, 3) == [2]
+    for other in (1, 3):
+        cluster.cut(2, other)
+        cluster.cut(other, 2)
+    assert 3 in await told_by(2, 3)
+    cluster.heal_all()
+    await cluster.stop()

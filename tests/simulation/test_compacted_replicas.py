@@ -5,13 +5,14 @@ import asyncio
 import pytest
 
 from ottla.kraft.metadata.requests import ElectLeaders
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from ottla.storage.log_directory import STRAY_SUFFIX
 from tests.simulation.object_storage.backed_up import COMPACTED, LIMIT_S
 from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.simulation.transactions.clients import RawProducer
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def compact(cluster: ReplicatedTopic, rounds: int = 3) -> None:
@@ -41,148 +42,125 @@ async def miss_a_purged_tombstone(cluster: ReplicatedTopic) -> None:
     await cluster.change_assignment(2, 3, 1)
 
 
-def test_tombstones_stay_while_a_replica_is_away() -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2, 3), COMPACTED) as cluster:
-            await cluster.write("old", key="deleted")
-            await cluster.kill(1)
-            await cluster.write(None, key="deleted")
-            await compact(cluster)
-            assert [record.value for record in await cluster.records() if record.key == b"deleted"] == [None]
-            await cluster.start(1)
-            assert await values_on(cluster, 1, 2, 3) == {}
-            await compact(cluster)
-            assert b"deleted" not in {record.key for record in await cluster.records()}
-
-    simulate(run())
+async def test_tombstones_stay_while_a_replica_is_away() -> None:
+    async with replicated_topic((1, 2, 3), COMPACTED) as cluster:
+        await cluster.write("old", key="deleted")
+        await cluster.kill(1)
+        await cluster.write(None, key="deleted")
+        await compact(cluster)
+        assert [record.value for record in await cluster.records() if record.key == b"deleted"] == [None]
+        await cluster.start(1)
+        assert await values_on(cluster, 1, 2, 3) == {}
+        await compact(cluster)
+        assert b"deleted" not in {record.key for record in await cluster.records()}
 
 
 @pytest.mark.parametrize("leader_restarts", [False, True])
-def test_a_replica_that_has_missed_a_tombstone_copies_again(leader_restarts: bool) -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2, 3), COMPACTED) as cluster:
-            await miss_a_purged_tombstone(cluster)
-            if leader_restarts:
-                await cluster.cut_power(2, 3)
-                await cluster.start(2, 3)
-            await cluster.start(1)
-            assert await values_on(cluster, 1, 2, 3) == {b"kept": b"new"}
-            await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the removal of the old log")
-            assert not cluster.folders(1, STRAY_SUFFIX)
-
-    simulate(run())
+async def test_a_replica_that_has_missed_a_tombstone_copies_again(leader_restarts: bool) -> None:
+    async with replicated_topic((1, 2, 3), COMPACTED) as cluster:
+        await miss_a_purged_tombstone(cluster)
+        if leader_restarts:
+            await cluster.cut_power(2, 3)
+            await cluster.start(2, 3)
+        await cluster.start(1)
+        assert await values_on(cluster, 1, 2, 3) == {b"kept": b"new"}
+        await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the removal of the old log")
+        assert not cluster.folders(1, STRAY_SUFFIX)
 
 
 @pytest.mark.parametrize("is_leader_lost", [False, True])
-def test_the_old_log_stays_until_the_new_one_is_in_sync(is_leader_lost: bool) -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2, 3), COMPACTED, nodes=5) as cluster:
-            await miss_a_purged_tombstone(cluster)
-            cluster.node(2).disk.evict(5.0)
-            cluster.node(1).start()
-            await until(lambda: cluster.folders(1, "-replaced") and cluster.folders(1, "t-0"), LIMIT_S, "a new copy")
-            await cluster.cut_power(1)
-            if is_leader_lost:
-                await cluster.kill(2, 3)
-            cluster.node(2).disk.read_seconds = 0
-            assert cluster.folders(1, "-replaced")
-            await cluster.start(1)
-            if is_leader_lost:
-                await asyncio.sleep(5)
-                assert cluster.registration.leader == -1
-                await cluster.change(ElectLeaders(unclean=True))
-            await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the end of the copy")
-            assert (1 in cluster.registration.isr, len(cluster.folders(1, STRAY_SUFFIX))) == (True, is_leader_lost)
-
-    simulate(run())
+async def test_the_old_log_stays_until_the_new_one_is_in_sync(is_leader_lost: bool) -> None:
+    async with replicated_topic((1, 2, 3), COMPACTED, nodes=5) as cluster:
+        await miss_a_purged_tombstone(cluster)
+        cluster.node(2).disk.evict(5.0)
+        cluster.node(1).start()
+        await until(lambda: cluster.folders(1, "-replaced") and cluster.folders(1, "t-0"), LIMIT_S, "a new copy")
+        await cluster.cut_power(1)
+        if is_leader_lost:
+            await cluster.kill(2, 3)
+        cluster.node(2).disk.read_seconds = 0
+        assert cluster.folders(1, "-replaced")
+        await cluster.start(1)
+        if is_leader_lost:
+            await asyncio.sleep(5)
+            assert cluster.registration.leader == -1
+            await cluster.change(ElectLeaders(unclean=True))
+        await until(lambda: not cluster.folders(1, "-replaced"), LIMIT_S, "the end of the copy")
+        assert (1 in cluster.registration.isr, len(cluster.folders(1, STRAY_SUFFIX))) == (True, is_leader_lost)
 
 
-def test_a_copy_of_a_compacted_log_knows_where_an_old_leader_must_truncate() -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2, 3), COMPACTED | {"delete.retention.ms": "86400000"}, nodes=5) as cluster:
-            await cluster.write("committed")
-            cluster.cut(1, 2)
-            cluster.cut(1, 3)
-            builder = BatchBuilder()
-            builder.append(cluster.wall_ms(), b"k", b"never committed")
-            cluster.replica_on(1).append_as_leader(
-                builder.build(), acks_all=True, now_wall_ms=cluster.wall_ms(), now_ms=0
-            )
-            await cluster.kill(1)
-            await cluster.until_in_sync(2, 3)
-            cluster.heal_all()
-            await compact(cluster)
-            await cluster.move_to(4, 1, 2)
-            await cluster.start(1)
-            assert await values_on(cluster, 1, 4, 2) == {b"k": b"committed"}
-
-    simulate(run())
+async def test_a_copy_of_a_compacted_log_knows_where_an_old_leader_must_truncate() -> None:
+    async with replicated_topic((1, 2, 3), COMPACTED | {"delete.retention.ms": "86400000"}, nodes=5) as cluster:
+        await cluster.write("committed")
+        cluster.cut(1, 2)
+        cluster.cut(1, 3)
+        builder = BatchBuilder()
+        builder.append(cluster.wall_ms(), b"k", b"never committed")
+        cluster.replica_on(1).append_as_leader(builder.build(), acks_all=True, now_wall_ms=cluster.wall_ms(), now_ms=0)
+        await cluster.kill(1)
+        await cluster.until_in_sync(2, 3)
+        cluster.heal_all()
+        await compact(cluster)
+        await cluster.move_to(4, 1, 2)
+        await cluster.start(1)
+        assert await values_on(cluster, 1, 4, 2) == {b"k": b"committed"}
 
 
-def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
+async def test_a_copy_from_two_leaders_has_no_aborted_record() -> None:
     """Node 2 still has the aborted record, and node 3 has removed its marker."""
 
-    async def run() -> None:
-        async with replicated_topic((2, 3, 1), COMPACTED) as cluster:
-            with cluster.replica_on(2).pause_compaction():
-                producer = await RawProducer(cluster, True).init()
-                await cluster.write("first", key="other")
-                await producer.send("aborted")
-                await compact(cluster, 1)
-                await producer.end(commit=False)
-                await compact(cluster, 1)
-                await producer.add(0)
-                await producer.end(commit=True)
-                async with asyncio.timeout(LIMIT_S):
-                    while not cluster.replica_on(3).log.purged_offset:
-                        await compact(cluster, 1)
-                assert not cluster.replica_on(2).log.purged_offset
-                await cluster.node(1).lose_folder()
-                cluster.node(2).disk.evict(1.0)
-                await cluster.start(1)
-                await until(lambda: cluster.segment_paths(1), LIMIT_S, "the beginning of a copy")
-                await cluster.node(2).leave()
-            await cluster.until_in_sync(1, 3)
-            assert await values_on(cluster, 1, 2, 3) == {}
-
-    simulate(run())
-
-
-def test_a_replica_copies_again_if_it_has_compacted_for_records_that_an_unclean_election_loses() -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2), COMPACTED | {"min.insync.replicas": "1"}) as cluster:
+    async with replicated_topic((2, 3, 1), COMPACTED) as cluster:
+        with cluster.replica_on(2).pause_compaction():
+            producer = await RawProducer(cluster, True).init()
+            await cluster.write("first", key="other")
+            await producer.send("aborted")
             await compact(cluster, 1)
-            await cluster.write("survives")
-            await cluster.write("last", key="next")
-            await cluster.kill(2)
-            await cluster.until_in_sync(1)
-            await cluster.write("lost")
-            await compact(cluster)
-            await cluster.kill(1)
-            await cluster.start(2)
-            await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
-            await cluster.change(ElectLeaders(unclean=True))
+            await producer.end(commit=False)
+            await compact(cluster, 1)
+            await producer.add(0)
+            await producer.end(commit=True)
+            async with asyncio.timeout(LIMIT_S):
+                while not cluster.replica_on(3).log.purged_offset:
+                    await compact(cluster, 1)
+            assert not cluster.replica_on(2).log.purged_offset
+            await cluster.node(1).lose_folder()
+            cluster.node(2).disk.evict(1.0)
             await cluster.start(1)
-            assert await values_on(cluster, 1, 2) == {b"k": b"survives", b"next": b"last"}
-            assert len(cluster.folders(1, STRAY_SUFFIX)) == 1
+            await until(lambda: cluster.segment_paths(1), LIMIT_S, "the beginning of a copy")
+            await cluster.node(2).leave()
+        await cluster.until_in_sync(1, 3)
+        assert await values_on(cluster, 1, 2, 3) == {}
 
-    simulate(run())
+
+async def test_a_replica_copies_again_if_it_has_compacted_for_records_that_an_unclean_election_loses() -> None:
+    async with replicated_topic((1, 2), COMPACTED | {"min.insync.replicas": "1"}) as cluster:
+        await compact(cluster, 1)
+        await cluster.write("survives")
+        await cluster.write("last", key="next")
+        await cluster.kill(2)
+        await cluster.until_in_sync(1)
+        await cluster.write("lost")
+        await compact(cluster)
+        await cluster.kill(1)
+        await cluster.start(2)
+        await until(lambda: cluster.registration.leader == -1, LIMIT_S, "no leader")
+        await cluster.change(ElectLeaders(unclean=True))
+        await cluster.start(1)
+        assert await values_on(cluster, 1, 2) == {b"k": b"survives", b"next": b"last"}
+        assert len(cluster.folders(1, STRAY_SUFFIX)) == 1
 
 
-def test_an_in_sync_replica_leaves_the_isr_before_it_copies_again() -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2), COMPACTED) as cluster:
-            await compact(cluster)
-            cluster.node(1).disk.evict(1.0)
-            broker = cluster.node(2).broker
-            assert broker is not None
-            old = cluster.replica_on(2)
-            broker.replicas.copy_again(old.identity, "a test")
-            await until(lambda: cluster.folders(2, "-replaced"), LIMIT_S, "a new copy")
-            await asyncio.sleep(0.5)
-            assert (cluster.registration.isr, cluster.registration.elr) == ((1,), ())
-            await cluster.until_in_sync()
-            old.went_offline(OSError("a late reader has met the closed log"))
-            assert broker.lease.in_service
-
-    simulate(run())
+async def test_an_in_sync_replica_leaves_the_isr_before_it_copies_again() -> None:
+    async with replicated_topic((1, 2), COMPACTED) as cluster:
+        await compact(cluster)
+        cluster.node(1).disk.evict(1.0)
+        broker = cluster.node(2).broker
+        assert broker is not None
+        old = cluster.replica_on(2)
+        broker.replicas.copy_again(old.identity, "a test")
+        await until(lambda: cluster.folders(2, "-replaced"), LIMIT_S, "a new copy")
+        await asyncio.sleep(0.5)
+        assert (cluster.registration.isr, cluster.registration.elr) == ((1,), ())
+        await cluster.until_in_sync()
+        old.went_offline(OSError("a late reader has met the closed log"))
+        assert broker.lease.in_service

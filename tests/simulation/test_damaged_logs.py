@@ -14,7 +14,6 @@ from ottla.cluster.repair.repairs import HAND_OVER_AGAIN_S
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
@@ -25,6 +24,8 @@ from tests.simulation.replicated_topic import ReplicatedTopic, replicated_topic
 from tests.storage.batches import batch, batches_of, values_of
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+
+pytestmark = pytest.mark.virtual_time
 
 NODES = (1, 2, 3)
 SMALL = {"segment.bytes": "400"}
@@ -56,21 +57,18 @@ async def until_equal(cluster: ReplicatedTopic, nodes: tuple[int, ...] = NODES) 
 
 
 @pytest.mark.parametrize("segment_bytes", ["400", "100000"])
-def test_a_scrub_repairs_three_replicas_that_are_damaged_in_one_segment(segment_bytes: str) -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, {"segment.bytes": segment_bytes}) as cluster:
-            await cluster.fill(range(30))
-            await cluster.until_in_sync()
-            for node_id, byte in zip(NODES, (65, 7, 15), strict=True):
-                flip(cluster, node_id, node_id, byte)
-            async with Admin(connect_clients(cluster)) as admin:
-                await scrub_cluster(admin)
-                assert (await find_damage(admin, LIMIT_S)).problems() == []
-            await until_equal(cluster)
-            assert [broker_of(cluster, node_id).repairs.repaired_segments for node_id in NODES] == [1, 1, 1]
-            assert await cluster.read() == RECORDS
-
-    simulate(run())
+async def test_a_scrub_repairs_three_replicas_that_are_damaged_in_one_segment(segment_bytes: str) -> None:
+    async with replicated_topic(NODES, {"segment.bytes": segment_bytes}) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        for node_id, byte in zip(NODES, (65, 7, 15), strict=True):
+            flip(cluster, node_id, node_id, byte)
+        async with Admin(connect_clients(cluster)) as admin:
+            await scrub_cluster(admin)
+            assert (await find_damage(admin, LIMIT_S)).problems() == []
+        await until_equal(cluster)
+        assert [broker_of(cluster, node_id).repairs.repaired_segments for node_id in NODES] == [1, 1, 1]
+        assert await cluster.read() == RECORDS
 
 
 FAULTS = [
@@ -89,279 +87,243 @@ FAULTS = [
 
 @pytest.mark.parametrize("fault", FAULTS)
 @pytest.mark.parametrize("seed", seeds(2))
-def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, seed: int) -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, SMALL, seed=seed) as cluster:
-            await cluster.fill(range(24))
-            await cluster.delete_before(10)
-            await asyncio.sleep(1)
-            await cluster.fill(range(24, 30))
+async def test_the_leader_is_damaged_while_all_nodes_are_without_power(fault: str, seed: int) -> None:
+    async with replicated_topic(NODES, SMALL, seed=seed) as cluster:
+        await cluster.fill(range(24))
+        await cluster.delete_before(10)
+        await asyncio.sleep(1)
+        await cluster.fill(range(24, 30))
+        for node in cluster.nodes:
+            await node.cut_power()
+        disk, paths = cluster.node(1).disk, cluster.segment_paths(1)
+        if fault == "a batch":
+            flip(cluster, 1, 0, segment=-1)
+        elif fault.startswith("the last"):
+            flip(cluster, 1, -1, 65 if fault == "the last batch" else 14, segment=-1)
+        elif "segment" in fault:
+            for path in {"the first segment": paths[:1], "a middle segment": paths[-2:-1]}.get(fault, paths):
+                await disk.remove(path)
+        elif fault.startswith("no "):
+            await disk.remove(f"{TOPIC}-0/{fault[3:]}")
+        else:
+            disk.flip_bit(f"{TOPIC}-0/{fault}", 20)
+        for node in cluster.nodes:
+            node.start()
+        await cluster.until_in_sync()
+        broker_of(cluster, 1).scrub.start_now()
+        await asyncio.sleep(5)
+        await until_equal(cluster)
+        if fault in ("a batch", "the last epoch", "a middle segment"):
+            assert broker_of(cluster, 1).repairs.repaired_segments == 1, "intact records were copied again"
+        await cluster.move_to(*NODES)
+        assert await cluster.read() == {offset: str(offset) for offset in range(10, 30)}
+        assert not any(cluster.folders(node_id, "-stray") for node_id in NODES)
+
+
+async def test_a_leader_whose_uncommitted_records_are_damaged_gives_way_to_an_eligible_replica() -> None:
+    """Its log is the longest after an outage, but no follower can copy it."""
+
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        for node_id in (2, 3):
+            cluster.split(1, node_id)
+        for _ in range(3):
+            broker_of(cluster, 1).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"late"))], 1)
+        await asyncio.sleep(0.1)
+        assert cluster.replica_on(1).log.flushed_offset == 33
+        for node in cluster.nodes:
+            await node.cut_power()
+        flip(cluster, 1, -2)
+        cluster.heal_all()
+        for node_id in (1, 2):
+            cluster.node(node_id).start()
+        await until(lambda: cluster.node(1).serves and cluster.registration.isr == (1,), LIMIT_S, "the longest log")
+        cluster.node(3).start()
+        await until_equal(cluster)
+        assert (await cluster.read()).items() >= RECORDS.items()
+        assert not cluster.registration.unclean_epoch
+
+
+async def test_a_new_replica_catches_up_after_the_repair_of_its_leader() -> None:
+    async with replicated_topic((1, 2), SMALL) as cluster:
+        await cluster.fill(range(30))
+        flip(cluster, 1, 2)
+        await cluster.move_to(*NODES)
+        await until_equal(cluster)
+
+
+async def test_a_leader_that_cannot_read_hands_over_and_leads_again_when_it_can() -> None:
+    async with replicated_topic(NODES, SMALL) as cluster:
+        rebalance = {"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": "2"}
+        await cluster.configure(rebalance, topic=None)
+        await cluster.fill(range(30))
+        cluster.node(1).disk.fail_reads = errno.EIO
+        assert await cluster.read() == RECORDS
+        await cluster.until_in_sync()
+        epoch = cluster.registration.leader_epoch
+        await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
+        assert (cluster.registration.leader, cluster.registration.leader_epoch) == (2, epoch)
+        cluster.node(1).disk.fail_reads = 0
+        await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the preferred leader")
+        await until_equal(cluster)
+
+
+async def test_a_coordinator_loads_its_log_after_the_repair() -> None:
+    async with replicated_topic(NODES) as cluster:
+        for offset in range(5):
+            await cluster.commit_offset(offset)
+        registration = cluster.broker.image.partition("__consumer_offsets", 0)
+        assert registration is not None
+        for node_id in set(NODES) - {registration.leader}:
+            disk = cluster.node(node_id).disk
+            (path,) = (path for path in disk.files() if path.startswith("__consumer_offsets") and ".log" in path)
+            disk.flip_bit(path, list(iter_headers(disk.files()[path]))[node_id][0] + 4)
+        await cluster.node(registration.leader).leave()
+        assert await cluster.offset() == 4
+
+
+async def test_records_without_an_intact_copy_fail_the_check_until_their_loss_is_accepted() -> None:
+    async with replicated_topic(NODES, SMALL) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        for node_id in NODES:
+            flip(cluster, node_id, 1)
+        flip(cluster, 1, 2)
+        bootstrap = connect_clients(cluster)
+        async with Admin(bootstrap) as admin:
+            await scrub_cluster(admin)
+            await find_damage(admin, 5)
             for node in cluster.nodes:
                 await node.cut_power()
-            disk, paths = cluster.node(1).disk, cluster.segment_paths(1)
-            if fault == "a batch":
-                flip(cluster, 1, 0, segment=-1)
-            elif fault.startswith("the last"):
-                flip(cluster, 1, -1, 65 if fault == "the last batch" else 14, segment=-1)
-            elif "segment" in fault:
-                for path in {"the first segment": paths[:1], "a middle segment": paths[-2:-1]}.get(fault, paths):
-                    await disk.remove(path)
-            elif fault.startswith("no "):
-                await disk.remove(f"{TOPIC}-0/{fault[3:]}")
-            else:
-                disk.flip_bit(f"{TOPIC}-0/{fault}", 20)
             for node in cluster.nodes:
                 node.start()
             await cluster.until_in_sync()
-            broker_of(cluster, 1).scrub.start_now()
-            await asyncio.sleep(5)
-            await until_equal(cluster)
-            if fault in ("a batch", "the last epoch", "a middle segment"):
-                assert broker_of(cluster, 1).repairs.repaired_segments == 1, "intact records were copied again"
-            await cluster.move_to(*NODES)
-            assert await cluster.read() == {offset: str(offset) for offset in range(10, 30)}
-            assert not any(cluster.folders(node_id, "-stray") for node_id in NODES)
-
-    simulate(run())
-
-
-def test_a_leader_whose_uncommitted_records_are_damaged_gives_way_to_an_eligible_replica() -> None:
-    """Its log is the longest after an outage, but no follower can copy it."""
-
-    async def run() -> None:
-        async with replicated_topic(NODES) as cluster:
-            await cluster.fill(range(30))
-            for node_id in (2, 3):
-                cluster.split(1, node_id)
-            for _ in range(3):
-                broker_of(cluster, 1).produce.append_records(ANYBODY, [PartitionBatches(TOPIC, 0, batch(b"late"))], 1)
-            await asyncio.sleep(0.1)
-            assert cluster.replica_on(1).log.flushed_offset == 33
-            for node in cluster.nodes:
-                await node.cut_power()
-            flip(cluster, 1, -2)
-            cluster.heal_all()
-            for node_id in (1, 2):
-                cluster.node(node_id).start()
-            await until(lambda: cluster.node(1).serves and cluster.registration.isr == (1,), LIMIT_S, "the longest log")
-            cluster.node(3).start()
-            await until_equal(cluster)
-            assert (await cluster.read()).items() >= RECORDS.items()
-            assert not cluster.registration.unclean_epoch
-
-    simulate(run())
-
-
-def test_a_new_replica_catches_up_after_the_repair_of_its_leader() -> None:
-    async def run() -> None:
-        async with replicated_topic((1, 2), SMALL) as cluster:
-            await cluster.fill(range(30))
-            flip(cluster, 1, 2)
-            await cluster.move_to(*NODES)
-            await until_equal(cluster)
-
-    simulate(run())
-
-
-def test_a_leader_that_cannot_read_hands_over_and_leads_again_when_it_can() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, SMALL) as cluster:
-            rebalance = {"auto.leader.rebalance.enable": "true", "leader.imbalance.check.interval.seconds": "2"}
-            await cluster.configure(rebalance, topic=None)
-            await cluster.fill(range(30))
-            cluster.node(1).disk.fail_reads = errno.EIO
-            assert await cluster.read() == RECORDS
-            await cluster.until_in_sync()
             epoch = cluster.registration.leader_epoch
             await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
-            assert (cluster.registration.leader, cluster.registration.leader_epoch) == (2, epoch)
-            cluster.node(1).disk.fail_reads = 0
-            await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the preferred leader")
-            await until_equal(cluster)
+            assert cluster.registration.leader_epoch == epoch
+            (problem,) = (await check_cluster(bootstrap)).problems
+            assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 2-3`" in problem
+            with pytest.raises(LogDamagedError, match="no replica has these records"):
+                await cluster.fetch_once(2)
+            with pytest.raises(BrokerError, match="not a damaged range: it has 2-3"):
+                await admin.accept_loss(TOPIC, 0, 2, 5)
 
-    simulate(run())
-
-
-def test_a_coordinator_loads_its_log_after_the_repair() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES) as cluster:
-            for offset in range(5):
-                await cluster.commit_offset(offset)
-            registration = cluster.broker.image.partition("__consumer_offsets", 0)
-            assert registration is not None
-            for node_id in set(NODES) - {registration.leader}:
-                disk = cluster.node(node_id).disk
-                (path,) = (path for path in disk.files() if path.startswith("__consumer_offsets") and ".log" in path)
-                disk.flip_bit(path, list(iter_headers(disk.files()[path]))[node_id][0] + 4)
-            await cluster.node(registration.leader).leave()
-            assert await cluster.offset() == 4
-
-    simulate(run())
-
-
-def test_records_without_an_intact_copy_fail_the_check_until_their_loss_is_accepted() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, SMALL) as cluster:
-            await cluster.fill(range(30))
-            await cluster.until_in_sync()
-            for node_id in NODES:
-                flip(cluster, node_id, 1)
-            flip(cluster, 1, 2)
-            bootstrap = connect_clients(cluster)
-            async with Admin(bootstrap) as admin:
-                await scrub_cluster(admin)
-                await find_damage(admin, 5)
-                for node in cluster.nodes:
-                    await node.cut_power()
-                for node in cluster.nodes:
-                    node.start()
-                await cluster.until_in_sync()
-                epoch = cluster.registration.leader_epoch
-                await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
-                assert cluster.registration.leader_epoch == epoch
-                (problem,) = (await check_cluster(bootstrap)).problems
-                assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 2-3`" in problem
-                with pytest.raises(LogDamagedError, match="no replica has these records"):
-                    await cluster.fetch_once(2)
-                with pytest.raises(BrokerError, match="not a damaged range: it has 2-3"):
-                    await admin.accept_loss(TOPIC, 0, 2, 5)
-
-                follower = cluster.node(max(set(NODES) - {cluster.registration.leader}))
-                await follower.leave()
-                with pytest.raises(BrokerError, match=f"node {follower.node_id} does not answer"):
-                    await admin.accept_loss(TOPIC, 0, 2, 3)
-                follower.start()
-                await cluster.until_in_sync()
+            follower = cluster.node(max(set(NODES) - {cluster.registration.leader}))
+            await follower.leave()
+            with pytest.raises(BrokerError, match=f"node {follower.node_id} does not answer"):
                 await admin.accept_loss(TOPIC, 0, 2, 3)
-            await until_equal(cluster)
-            assert (await check_cluster(bootstrap, LIMIT_S)).problems == []
-            assert await cluster.read() == {offset: value for offset, value in RECORDS.items() if offset not in (2, 3)}
-            assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(3).log)
-
-    simulate(run())
-
-
-def test_a_replica_that_was_down_has_the_only_intact_copy() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, SMALL) as cluster:
-            await cluster.fill(range(30))
+            follower.start()
             await cluster.until_in_sync()
-            await cluster.node(3).leave()
-            for node_id in (1, 2):
-                flip(cluster, node_id, 1)
-            async with Admin(connect_clients(cluster)) as admin:
-                await scrub_cluster(admin)
-                problems = (await find_damage(admin, 2)).problems()
-            assert "at offsets 2 to 3, and is not repaired yet: node 3 does not answer" in problems[0]
-            cluster.node(3).start()
-            await until_equal(cluster)
-            assert await cluster.read() == RECORDS
-
-    simulate(run())
+            await admin.accept_loss(TOPIC, 0, 2, 3)
+        await until_equal(cluster)
+        assert (await check_cluster(bootstrap, LIMIT_S)).problems == []
+        assert await cluster.read() == {offset: value for offset, value in RECORDS.items() if offset not in (2, 3)}
+        assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(3).log)
 
 
-def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> None:
-    async def run() -> None:
-        configs = SMALL | {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
-        async with replicated_topic(NODES, configs) as cluster:
-            for node_id in (1, 2):
-                # Only node 3 compacts.
-                broker_of(cluster, node_id).housekeeping.compact = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
-            for number in range(30):
-                await cluster.write(None if number == 7 else number, key="deleted" if number in (1, 7) else str(number))
-                await asyncio.sleep(0.1)
-            assert cluster.replica_on(3).log.purged_offset > 7
-            await cluster.node(3).leave()
-            flip(cluster, 3, 1)
-            cluster.node(3).start()
-            await cluster.until_in_sync()
-            broker_of(cluster, 3).scrub.start_now()
-            await until(lambda: bool(cluster.folders(3, "-replaced")), LIMIT_S, "a new copy")
-            await cluster.until_in_sync()
-            await cluster.move_to(3, 1, 2)
-            latest = {record.key: record.value for record in await cluster.records()}
-            assert latest.pop(b"deleted", None) is None
-            assert len(latest) == 28
-
-    simulate(run())
+async def test_a_replica_that_was_down_has_the_only_intact_copy() -> None:
+    async with replicated_topic(NODES, SMALL) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        await cluster.node(3).leave()
+        for node_id in (1, 2):
+            flip(cluster, node_id, 1)
+        async with Admin(connect_clients(cluster)) as admin:
+            await scrub_cluster(admin)
+            problems = (await find_damage(admin, 2)).problems()
+        assert "at offsets 2 to 3, and is not repaired yet: node 3 does not answer" in problems[0]
+        cluster.node(3).start()
+        await until_equal(cluster)
+        assert await cluster.read() == RECORDS
 
 
-def test_a_scrub_begins_by_itself_keeps_its_rate_and_continues_after_a_restart() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES, {"segment.bytes": "70000"}) as cluster:
-            for _ in range(60):
-                await cluster.write("x" * 66_000)
-            flip(cluster, 2, 0, segment=-2)
-            await cluster.configure({"log.scrub.interval.ms": "50000", "log.scrub.max.bytes.per.second": "66000"}, None)
-            await until(lambda: broker_of(cluster, 2).scrub.is_running, 120, "a scrub")
-            await asyncio.sleep(40)
-            assert 39 <= broker_of(cluster, 2).scrub.read_bytes // 66_000 <= 41
-            await cluster.node(2).kill()
-            cluster.node(2).start()
-            await cluster.until_in_sync()
-            broker = broker_of(cluster, 2)
-            await until(lambda: broker.scrub.position.completed_ms > 0, 60, "the end of the scrub")
-            assert broker.scrub.read_bytes // 66_000 <= 30
-            await until_equal(cluster)
-            assert broker.repairs.repaired_segments == 1
-
-    simulate(run())
-
-
-def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
-    async def run() -> None:
-        cluster = await start(0)
-        node = cluster.node(1)
-        await node.kill()
-        await node.disk.remove(next(each for each in node.disk.files() if each.endswith("/quorum-state")))
-        node.start()
-        await until(lambda: not node.alive, 5.0, "the node to end")
-        assert "quorum-state was removed" in node.take_outcome()
-        await cluster.stop()
-
-    simulate(run())
+async def test_a_repair_does_not_bring_back_a_key_whose_tombstone_is_gone() -> None:
+    configs = SMALL | {"cleanup.policy": "compact", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
+    async with replicated_topic(NODES, configs) as cluster:
+        for node_id in (1, 2):
+            # Only node 3 compacts.
+            broker_of(cluster, node_id).housekeeping.compact = lambda: asyncio.sleep(0)  # type: ignore[method-assign]
+        for number in range(30):
+            await cluster.write(None if number == 7 else number, key="deleted" if number in (1, 7) else str(number))
+            await asyncio.sleep(0.1)
+        assert cluster.replica_on(3).log.purged_offset > 7
+        await cluster.node(3).leave()
+        flip(cluster, 3, 1)
+        cluster.node(3).start()
+        await cluster.until_in_sync()
+        broker_of(cluster, 3).scrub.start_now()
+        await until(lambda: bool(cluster.folders(3, "-replaced")), LIMIT_S, "a new copy")
+        await cluster.until_in_sync()
+        await cluster.move_to(3, 1, 2)
+        latest = {record.key: record.value for record in await cluster.records()}
+        assert latest.pop(b"deleted", None) is None
+        assert len(latest) == 28
 
 
-def test_damage_that_hides_transactions_does_not_look_like_the_end_of_the_log() -> None:
-    async def run() -> None:
-        async with replicated_topic(NODES) as cluster:
-            await cluster.fill(range(30))
-            await cluster.until_in_sync()
-            await cluster.cut_power(*NODES)
-            for node_id in NODES:
-                flip(cluster, node_id, 5)
-            await cluster.start(*NODES)
-            await cluster.until_in_sync()
-            assert (await cluster.fetch_once(0)).next_offset == 10
-            for offset in (10, 20):
-                with pytest.raises(LogDamagedError):
-                    await cluster.fetch_once(offset)
-            find = cluster.leader(TOPIC, 0).offsets.find
-            latest = await find(ANYBODY, TOPIC, 0, OffsetQuery.LATEST, -1, Isolation.READ_COMMITTED)
-            assert isinstance(latest.error, LogDamagedError)
-
-    simulate(run())
+async def test_a_scrub_begins_by_itself_keeps_its_rate_and_continues_after_a_restart() -> None:
+    async with replicated_topic(NODES, {"segment.bytes": "70000"}) as cluster:
+        for _ in range(60):
+            await cluster.write("x" * 66_000)
+        flip(cluster, 2, 0, segment=-2)
+        await cluster.configure({"log.scrub.interval.ms": "50000", "log.scrub.max.bytes.per.second": "66000"}, None)
+        await until(lambda: broker_of(cluster, 2).scrub.is_running, 120, "a scrub")
+        await asyncio.sleep(40)
+        assert 39 <= broker_of(cluster, 2).scrub.read_bytes // 66_000 <= 41
+        await cluster.node(2).kill()
+        cluster.node(2).start()
+        await cluster.until_in_sync()
+        broker = broker_of(cluster, 2)
+        await until(lambda: broker.scrub.position.completed_ms > 0, 60, "the end of the scrub")
+        assert broker.scrub.read_bytes // 66_000 <= 30
+        await until_equal(cluster)
+        assert broker.repairs.repaired_segments == 1
 
 
-def test_the_start_of_a_leader_epoch_gets_a_checksum_soon() -> None:
+async def test_a_voter_whose_vote_was_deleted_does_not_start() -> None:
+    cluster = await start(0)
+    node = cluster.node(1)
+    await node.kill()
+    await node.disk.remove(next(each for each in node.disk.files() if each.endswith("/quorum-state")))
+    node.start()
+    await until(lambda: not node.alive, 5.0, "the node to end")
+    assert "quorum-state was removed" in node.take_outcome()
+    await cluster.stop()
+
+
+async def test_damage_that_hides_transactions_does_not_look_like_the_end_of_the_log() -> None:
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(30))
+        await cluster.until_in_sync()
+        await cluster.cut_power(*NODES)
+        for node_id in NODES:
+            flip(cluster, node_id, 5)
+        await cluster.start(*NODES)
+        await cluster.until_in_sync()
+        assert (await cluster.fetch_once(0)).next_offset == 10
+        for offset in (10, 20):
+            with pytest.raises(LogDamagedError):
+                await cluster.fetch_once(offset)
+        find = cluster.leader(TOPIC, 0).offsets.find
+        latest = await find(ANYBODY, TOPIC, 0, OffsetQuery.LATEST, -1, Isolation.READ_COMMITTED)
+        assert isinstance(latest.error, LogDamagedError)
+
+
+async def test_the_start_of_a_leader_epoch_gets_a_checksum_soon() -> None:
     """The first batch of an epoch could otherwise pass for the last one of the epoch before."""
 
-    async def run() -> None:
-        async with replicated_topic(NODES) as cluster:
-            await cluster.fill(range(10))
-            await cluster.move_to(2, 1, 3)
-            await cluster.fill(range(10, 20))
-            await asyncio.sleep(1)
-            await cluster.cut_power(1)
-            disk, (path,) = cluster.node(1).disk, cluster.segment_paths(1)
-            position, header = list(iter_headers(disk.files()[path]))[5]
-            assert header.partition_leader_epoch == 1
-            disk.flip_bit(path, position + 15)
-            await cluster.start(1)
-            await cluster.until_in_sync()
-            async with Admin(connect_clients(cluster)) as admin:
-                await scrub_cluster(admin)
-            await until_equal(cluster)
-            assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(2).log)
-
-    simulate(run())
+    async with replicated_topic(NODES) as cluster:
+        await cluster.fill(range(10))
+        await cluster.move_to(2, 1, 3)
+        await cluster.fill(range(10, 20))
+        await asyncio.sleep(1)
+        await cluster.cut_power(1)
+        disk, (path,) = cluster.node(1).disk, cluster.segment_paths(1)
+        position, header = list(iter_headers(disk.files()[path]))[5]
+        assert header.partition_leader_epoch == 1
+        disk.flip_bit(path, position + 15)
+        await cluster.start(1)
+        await cluster.until_in_sync()
+        async with Admin(connect_clients(cluster)) as admin:
+            await scrub_cluster(admin)
+        await until_equal(cluster)
+        assert batches_of(cluster.replica_on(1).log) == batches_of(cluster.replica_on(2).log)

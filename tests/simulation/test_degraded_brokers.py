@@ -28,6 +28,8 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
+
 FAST_SYNC_S = (0.0005, 0.004)
 FAST_ACK_S = 0.1
 RECOVERY_S = 10.0
@@ -119,25 +121,22 @@ async def with_victim(cluster: Cluster, role: str, configs: Mapping[str, str] = 
 
 @pytest.mark.parametrize("role", ["follower", pytest.param("leader", marks=CI), "controller and leader"])
 @pytest.mark.parametrize("sync_s", [pytest.param(0.3, marks=CI), 3.0, pytest.param(8.0, marks=CI)])
-def test_a_node_with_a_slow_disk_is_replaced_and_returns(role: str, sync_s: float) -> None:
-    async def run() -> None:
-        async with running() as cluster:
-            victim = await with_victim(cluster, role)
-            await cluster.create(cluster.partition().replicas, "idle")
-            cluster.slow_disk(victim, sync_s)
-            assert 0 < await cluster.seconds_until_fast() <= RECOVERY_S
-            assert victim not in (controller_id(cluster), *cluster.partition().isr, *cluster.partition("idle").isr)
-            await cluster.assert_quiet()
-            assert not cluster.image.brokers[victim].fenced
-            problems = (await check_cluster(cluster.bootstrap)).problems
-            assert f"node {victim} is degraded: its disk is far slower than the others'" in problems
-            cluster.node(victim).disk.sync_seconds = FAST_SYNC_S
-            await asyncio.sleep(5.0)
-            assert victim not in cluster.partition().isr, "the waiting time"
-            await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
-            await until(lambda: cluster.partition().leader == cluster.partition().preferred_leader, 10.0, "a rebalance")
-
-    simulate(run())
+async def test_a_node_with_a_slow_disk_is_replaced_and_returns(role: str, sync_s: float) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, role)
+        await cluster.create(cluster.partition().replicas, "idle")
+        cluster.slow_disk(victim, sync_s)
+        assert 0 < await cluster.seconds_until_fast() <= RECOVERY_S
+        assert victim not in (controller_id(cluster), *cluster.partition().isr, *cluster.partition("idle").isr)
+        await cluster.assert_quiet()
+        assert not cluster.image.brokers[victim].fenced
+        problems = (await check_cluster(cluster.bootstrap)).problems
+        assert f"node {victim} is degraded: its disk is far slower than the others'" in problems
+        cluster.node(victim).disk.sync_seconds = FAST_SYNC_S
+        await asyncio.sleep(5.0)
+        assert victim not in cluster.partition().isr, "the waiting time"
+        await until(lambda: victim in cluster.partition().isr, 20.0, "its return")
+        await until(lambda: cluster.partition().leader == cluster.partition().preferred_leader, 10.0, "a rebalance")
 
 
 @CI
@@ -151,23 +150,20 @@ def test_a_slow_disk_is_found_under_heavy_load() -> None:
 
 
 @pytest.mark.parametrize("case", ["all are slow", pytest.param("detection is off", marks=CI)])
-def test_nothing_moves(case: str) -> None:
-    async def run() -> None:
-        async with running() as cluster:
-            victim = await with_victim(cluster, "leader")
-            if case == "detection is off":
-                async with Admin(cluster.bootstrap) as admin:
-                    await admin.alter_configs(
-                        pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_={"slow.broker.detection.enable": "false"}
-                    )
-            offset = cluster.image.offset
-            for node_id in cluster.ids if case == "all are slow" else [victim]:
-                cluster.slow_disk(node_id, 0.4)
-            await cluster.seconds_until_fast(15)
-            assert (cluster.partition().partition_epoch, cluster.degradations()) == (0, set())
-            assert cluster.image.offset <= offset + 1, "only producer ids"
-
-    simulate(run())
+async def test_nothing_moves(case: str) -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "leader")
+        if case == "detection is off":
+            async with Admin(cluster.bootstrap) as admin:
+                await admin.alter_configs(
+                    pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_={"slow.broker.detection.enable": "false"}
+                )
+        offset = cluster.image.offset
+        for node_id in cluster.ids if case == "all are slow" else [victim]:
+            cluster.slow_disk(node_id, 0.4)
+        await cluster.seconds_until_fast(15)
+        assert (cluster.partition().partition_epoch, cluster.degradations()) == (0, set())
+        assert cluster.image.offset <= offset + 1, "only producer ids"
 
 
 @CI
@@ -240,59 +236,50 @@ def test_a_node_does_not_wait_for_its_return_when_another_fails(
     simulate(run())
 
 
-def test_a_new_controller_knows_the_slow_node() -> None:
-    async def run() -> None:
-        async with running() as cluster:
-            victim = await with_victim(cluster, "leader")
-            cluster.slow_disk(victim, 0.3)
-            await cluster.seconds_until_fast(10)
-            before, old = cluster.partition(), cluster.node(cluster.roles()[0]).broker
-            assert old is not None
-            await old.quorum_port.hand_over()
-            assert controller_id(cluster) not in (victim, old.node_id)
-            await asyncio.sleep(15.0)
-            assert cluster.partition() == before
-
-    simulate(run())
+async def test_a_new_controller_knows_the_slow_node() -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "leader")
+        cluster.slow_disk(victim, 0.3)
+        await cluster.seconds_until_fast(10)
+        before, old = cluster.partition(), cluster.node(cluster.roles()[0]).broker
+        assert old is not None
+        await old.quorum_port.hand_over()
+        assert controller_id(cluster) not in (victim, old.node_id)
+        await asyncio.sleep(15.0)
+        assert cluster.partition() == before
 
 
 @pytest.mark.parametrize("directions", ["both", pytest.param("out", marks=CI), pytest.param("in", marks=CI)])
 @pytest.mark.parametrize(
     "ends", [(1, 2), pytest.param((1, 0), marks=CI), pytest.param((0, 1), marks=CI)], ids=["brokers", "to", "from"]
 )
-def test_one_broken_link_delays_writes_briefly(ends: tuple[int, int], directions: str) -> None:
+async def test_one_broken_link_delays_writes_briefly(ends: tuple[int, int], directions: str) -> None:
     """The link is between the leader and a follower. One of them may be the controller."""
 
-    async def run() -> None:
-        async with running() as cluster:
-            leader, follower = (cluster.roles()[end] for end in ends)
-            await cluster.create([leader, follower, *set(cluster.ids) - {leader, follower}])
-            if directions != "in":
-                cluster.cut(leader, follower)
-            if directions != "out":
-                cluster.cut(follower, leader)
-            assert 0 < await cluster.seconds_until_fast(12) <= 7.0
-            await cluster.assert_quiet()
-            cluster.heal_all()
-            await until(lambda: len(cluster.partition().isr) == 3, 20.0, "a full ISR")
-
-    simulate(run())
+    async with running() as cluster:
+        leader, follower = (cluster.roles()[end] for end in ends)
+        await cluster.create([leader, follower, *set(cluster.ids) - {leader, follower}])
+        if directions != "in":
+            cluster.cut(leader, follower)
+        if directions != "out":
+            cluster.cut(follower, leader)
+        assert 0 < await cluster.seconds_until_fast(12) <= 7.0
+        await cluster.assert_quiet()
+        cluster.heal_all()
+        await until(lambda: len(cluster.partition().isr) == 3, 20.0, "a full ISR")
 
 
 @pytest.mark.parametrize(("nodes", "min_isr"), [(3, 3), pytest.param(5, 2, marks=CI), pytest.param(5, 1, marks=CI)])
-def test_a_leader_that_reaches_too_few_followers_is_replaced(nodes: int, min_isr: int) -> None:
-    async def run() -> None:
-        async with running(nodes) as cluster:
-            leader, *followers = cluster.roles()[::-1][:3]
-            await cluster.create([leader, *followers], configs={"min.insync.replicas": str(min_isr)})
-            for follower in set(followers) - {controller_id(cluster)}:
-                cluster.cut(leader, follower)
-                cluster.cut(follower, leader)
-            assert 0 < await cluster.seconds_until_fast(12) <= 7.0
-            assert cluster.partition().leader != leader
-            await cluster.assert_quiet()
-
-    simulate(run())
+async def test_a_leader_that_reaches_too_few_followers_is_replaced(nodes: int, min_isr: int) -> None:
+    async with running(nodes) as cluster:
+        leader, *followers = cluster.roles()[::-1][:3]
+        await cluster.create([leader, *followers], configs={"min.insync.replicas": str(min_isr)})
+        for follower in set(followers) - {controller_id(cluster)}:
+            cluster.cut(leader, follower)
+            cluster.cut(follower, leader)
+        assert 0 < await cluster.seconds_until_fast(12) <= 7.0
+        assert cluster.partition().leader != leader
+        await cluster.assert_quiet()
 
 
 @pytest.mark.parametrize("role", ["leader", pytest.param("follower", marks=CI)])
@@ -313,45 +300,39 @@ def test_a_node_without_file_descriptors_is_replaced_and_returns(role: str, monk
     simulate(run())
 
 
-def test_a_node_that_is_cut_off_lets_a_publisher_try_another_one() -> None:
-    async def run() -> None:
-        async with running() as cluster:
-            victim = await with_victim(cluster, "follower")
-            for other in set(cluster.ids) - {victim}:
-                cluster.cut(victim, other)
-            await asyncio.sleep(4.0)
-            view = ClusterView(cluster.bootstrap)
-            await view.refresh([])
-            stub: Any = MessagingServiceStub(view.channel_to(victim))
-            request = PublishRequest(topic=TOPIC, records=[Record(value=b"a")])
-            async with asyncio.timeout(2.5):
-                with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
-                    await stub.Publish(request, timeout=30)
-            await view.close_channels()
-
-    simulate(run())
+async def test_a_node_that_is_cut_off_lets_a_publisher_try_another_one() -> None:
+    async with running() as cluster:
+        victim = await with_victim(cluster, "follower")
+        for other in set(cluster.ids) - {victim}:
+            cluster.cut(victim, other)
+        await asyncio.sleep(4.0)
+        view = ClusterView(cluster.bootstrap)
+        await view.refresh([])
+        stub: Any = MessagingServiceStub(view.channel_to(victim))
+        request = PublishRequest(topic=TOPIC, records=[Record(value=b"a")])
+        async with asyncio.timeout(2.5):
+            with pytest.raises(grpc.aio.AioRpcError, match="UNAVAILABLE"):
+                await stub.Publish(request, timeout=30)
+        await view.close_channels()
 
 
-def test_groups_are_listed_and_logs_scrubbed_without_a_node_that_does_not_respond(
+async def test_groups_are_listed_and_logs_scrubbed_without_a_node_that_does_not_respond(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A node without file descriptors accepts no connection, but is not fenced."""
 
-    async def run() -> None:
-        async with running() as cluster, Admin(cluster.bootstrap) as admin:
-            victim = await with_victim(cluster, "follower")
-            await admin.alter_group_offsets("g", {(TOPIC, 0): 0})
-            cluster.slow_disk(victim, 0.3)
-            await cluster.seconds_until_fast(10)
-            address_of = ClusterView.address_of
+    async with running() as cluster, Admin(cluster.bootstrap) as admin:
+        victim = await with_victim(cluster, "follower")
+        await admin.alter_group_offsets("g", {(TOPIC, 0): 0})
+        cluster.slow_disk(victim, 0.3)
+        await cluster.seconds_until_fast(10)
+        address_of = ClusterView.address_of
 
-            def address(view: ClusterView, node_id: int) -> str:
-                if node_id == victim:
-                    raise NoBrokerError("no connection")
-                return address_of(view, node_id)
+        def address(view: ClusterView, node_id: int) -> str:
+            if node_id == victim:
+                raise NoBrokerError("no connection")
+            return address_of(view, node_id)
 
-            monkeypatch.setattr(ClusterView, "address_of", address)
-            assert [group.group_id for group in await admin.groups()] == ["g"]
-            assert (await scrub_cluster(admin)).keys() == set(cluster.ids) - {victim}
-
-    simulate(run())
+        monkeypatch.setattr(ClusterView, "address_of", address)
+        assert [group.group_id for group in await admin.groups()] == ["g"]
+        assert (await scrub_cluster(admin)).keys() == set(cluster.ids) - {victim}

@@ -9,7 +9,6 @@ from ottla.kraft.metadata.errors import NotControllerError
 from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.requests import AlterConfigs, ConfigChange
 from ottla.kraft.raft.errors import NotLeaderError
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 
 A_CHANGE = AlterConfigs(
@@ -34,22 +33,20 @@ async def _fails(_: object) -> None:
 
 
 @pytest.mark.parametrize("steps_back_first", [False, True])
-def test_its_lease_ends_a_heartbeat_after_its_leadership(
+@pytest.mark.virtual_time
+async def test_its_lease_ends_a_heartbeat_after_its_leadership(
     steps_back_first: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def run() -> None:
-        cluster = SimCluster(3, 3, broker_heartbeat_interval_ms=200, broker_session_timeout_ms=20_000)
-        await cluster.found()
-        broker = await _cut_off(cluster)
-        if steps_back_first:
-            monkeypatch.setattr(broker.driver, "propose", _fails)
-            with pytest.raises(NotControllerError):
-                await broker.controller.submit(A_CHANGE)
-            assert (broker.controller.active, broker.controller.elected) == (False, True)
-        await until(lambda: not broker.controller.elected, 10, "the end of its leadership")
-        ended_s = asyncio.get_running_loop().time()
-        await until(lambda: not broker.lease.holds, 10, "the end of its lease")
-        assert asyncio.get_running_loop().time() - ended_s <= 0.25
-        await cluster.stop()
-
-    simulate(run())
+    cluster = SimCluster(3, 3, broker_heartbeat_interval_ms=200, broker_session_timeout_ms=20_000)
+    await cluster.found()
+    broker = await _cut_off(cluster)
+    if steps_back_first:
+        monkeypatch.setattr(broker.driver, "propose", _fails)
+        with pytest.raises(NotControllerError):
+            await broker.controller.submit(A_CHANGE)
+        assert (broker.controller.active, broker.controller.elected) == (False, True)
+    await until(lambda: not broker.controller.elected, 10, "the end of its leadership")
+    ended_s = asyncio.get_running_loop().time()
+    await until(lambda: not broker.lease.holds, 10, "the end of its lease")
+    assert asyncio.get_running_loop().time() - ended_s <= 0.25
+    await cluster.stop()

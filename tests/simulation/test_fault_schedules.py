@@ -18,6 +18,8 @@ from tests.simulation.chaos import run_scenario, scheduled
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
+
 SEEDS = range(3)
 # More entries than the quorum keeps behind a snapshot for lagging nodes (RaftConfig.trailing_entries).
 CHANGES = 1100
@@ -96,70 +98,64 @@ def test_schedule(name: str) -> None:
         assert [(injected.kind,) for injected in verdict.faults] == [rule.kinds for rule in rules], f"seed {seed}"
 
 
-def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
+async def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
     """I7: clients still reach the old leader, and get NOT_LEADER_OR_FOLLOWER once its lease has expired."""
 
-    async def run() -> None:
-        cluster = await start(1)
-        loop = asyncio.get_running_loop()
-        old_id = leader_id(cluster)
-        assert old_id is not None
-        old = cluster.node(old_id).broker
-        assert old is not None
-        await produce(old, ACKS_ALL, 1.0)
-        for other in (1, 2, 3):
-            cluster.cut(old_id, other)
-            cluster.cut(other, old_id)
-        cut_s = loop.time()
-        session_s = old.config.broker_session_timeout_ms / 1000
-        while loop.time() < cut_s + 3 * session_s:
-            with pytest.raises(Exception, match=r"confirm|lead") as refusal:
-                await produce(old, ACKS_ALL, 0.1)
-            if loop.time() > cut_s + session_s + 0.1:
-                assert isinstance(refusal.value, NotLeaderOrFollowerError)
-                with pytest.raises(NotLeaderOrFollowerError):
-                    await produce(old, ACKS_LEADER, 0.1)
-                assert isinstance(
-                    old.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).error,
-                    NotLeaderOrFollowerError,
-                )
-            await asyncio.sleep(0.05)
-        new_id = leader_id(cluster)
-        assert new_id not in (None, old_id)
-        new = cluster.node(new_id or 0).broker
-        assert new is not None
-        await produce(new, ACKS_ALL, 1.0)
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await start(1)
+    loop = asyncio.get_running_loop()
+    old_id = leader_id(cluster)
+    assert old_id is not None
+    old = cluster.node(old_id).broker
+    assert old is not None
+    await produce(old, ACKS_ALL, 1.0)
+    for other in (1, 2, 3):
+        cluster.cut(old_id, other)
+        cluster.cut(other, old_id)
+    cut_s = loop.time()
+    session_s = old.config.broker_session_timeout_ms / 1000
+    while loop.time() < cut_s + 3 * session_s:
+        with pytest.raises(Exception, match=r"confirm|lead") as refusal:
+            await produce(old, ACKS_ALL, 0.1)
+        if loop.time() > cut_s + session_s + 0.1:
+            assert isinstance(refusal.value, NotLeaderOrFollowerError)
+            with pytest.raises(NotLeaderOrFollowerError):
+                await produce(old, ACKS_LEADER, 0.1)
+            assert isinstance(
+                old.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).error,
+                NotLeaderOrFollowerError,
+            )
+        await asyncio.sleep(0.05)
+    new_id = leader_id(cluster)
+    assert new_id not in (None, old_id)
+    new = cluster.node(new_id or 0).broker
+    assert new is not None
+    await produce(new, ACKS_ALL, 1.0)
+    await cluster.stop()
 
 
-def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
+async def test_a_leader_redirects_waiting_requests_when_its_lease_ends() -> None:
     """Producers and readers used to wait there until their own timeouts expired."""
 
-    async def run() -> None:
-        cluster = await start(1)
-        loop = asyncio.get_running_loop()
-        old_id = leader_id(cluster)
-        assert old_id is not None
-        old = cluster.node(old_id).broker
-        assert old is not None
-        await produce(old, ACKS_ALL, 1.0)
-        await CutLinks(cluster, both_ways(old_id, cluster.ids)).inject()
-        cut_s = loop.time()
-        async with asyncio.TaskGroup() as tasks:
-            producing = tasks.create_task(_error_of(produce(old, ACKS_ALL, 30.0)))
-            reading = tasks.create_task(
-                old.fetch.fetch(ANYBODY, [FetchPosition(TOPIC, 0, 1, -1, 1)], max_wait_s=30.0, min_bytes=1, max_bytes=1)
-            )
-        assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + 0.01
-        assert isinstance(producing.result(), NotLeaderOrFollowerError)
-        assert isinstance(reading.result()[0].error, NotLeaderOrFollowerError)
-        cluster.heal_all()
-        await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await start(1)
+    loop = asyncio.get_running_loop()
+    old_id = leader_id(cluster)
+    assert old_id is not None
+    old = cluster.node(old_id).broker
+    assert old is not None
+    await produce(old, ACKS_ALL, 1.0)
+    await CutLinks(cluster, both_ways(old_id, cluster.ids)).inject()
+    cut_s = loop.time()
+    async with asyncio.TaskGroup() as tasks:
+        producing = tasks.create_task(_error_of(produce(old, ACKS_ALL, 30.0)))
+        reading = tasks.create_task(
+            old.fetch.fetch(ANYBODY, [FetchPosition(TOPIC, 0, 1, -1, 1)], max_wait_s=30.0, min_bytes=1, max_bytes=1)
+        )
+    assert loop.time() - cut_s <= old.config.broker_session_timeout_ms / 1000 + 0.01
+    assert isinstance(producing.result(), NotLeaderOrFollowerError)
+    assert isinstance(reading.result()[0].error, NotLeaderOrFollowerError)
+    cluster.heal_all()
+    await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
+    await cluster.stop()
 
 
 async def _error_of(work: Awaitable[None]) -> OttlaError | None:
@@ -170,33 +166,30 @@ async def _error_of(work: Awaitable[None]) -> OttlaError | None:
     return None
 
 
-def test_a_leader_whose_log_cannot_be_synced_is_replaced_and_comes_back_after_a_restart() -> None:
+async def test_a_leader_whose_log_cannot_be_synced_is_replaced_and_comes_back_after_a_restart() -> None:
     """S1, KAFKA-10778: the leader asks to be fenced, so that another replica leads with all acknowledged records."""
 
-    async def run() -> None:
-        cluster = await start(2)
-        old_id = leader_id(cluster)
-        assert old_id is not None
-        node = cluster.node(old_id)
-        assert node.broker is not None
+    cluster = await start(2)
+    old_id = leader_id(cluster)
+    assert old_id is not None
+    node = cluster.node(old_id)
+    assert node.broker is not None
+    await produce(node.broker, ACKS_ALL, 1.0)
+    node.disk.failing = f"{TOPIC}-"
+    with pytest.raises(NotLeaderOrFollowerError):
         await produce(node.broker, ACKS_ALL, 1.0)
-        node.disk.failing = f"{TOPIC}-"
-        with pytest.raises(NotLeaderOrFollowerError):
-            await produce(node.broker, ACKS_ALL, 1.0)
-        await until(lambda: leader_id(cluster) not in (None, old_id), 2.0, "another leader")
-        await asyncio.sleep(0.1)
-        new = cluster.node(leader_id(cluster) or 0).broker
-        assert new is not None
-        await produce(new, ACKS_ALL, 1.0)
-        assert new.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).high_watermark >= 2
-        assert new.image.brokers[old_id].fenced, "until the operator restarts it"
-        await node.cut_power()
-        node.disk.failing = None
-        node.start()
-        await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
-        await cluster.stop()
-
-    simulate(run())
+    await until(lambda: leader_id(cluster) not in (None, old_id), 2.0, "another leader")
+    await asyncio.sleep(0.1)
+    new = cluster.node(leader_id(cluster) or 0).broker
+    assert new is not None
+    await produce(new, ACKS_ALL, 1.0)
+    assert new.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).high_watermark >= 2
+    assert new.image.brokers[old_id].fenced, "until the operator restarts it"
+    await node.cut_power()
+    node.disk.failing = None
+    node.start()
+    await until(lambda: len(new_isr(cluster)) == 3, 10.0, "a full ISR")
+    await cluster.stop()
 
 
 def test_a_leader_that_dies_is_replaced_in_a_third_of_a_second() -> None:
@@ -225,32 +218,29 @@ def test_a_leader_that_dies_is_replaced_in_a_third_of_a_second() -> None:
     assert sorted(took)[len(took) // 2] < 0.35, took
 
 
-def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> None:
+async def test_a_node_that_was_away_for_long_comes_back_through_a_snapshot() -> None:
     """R10: the node's replicas also rejoin the ISR."""
 
-    async def run() -> None:
-        cluster = SimCluster(5, 3, metadata_log_max_record_bytes_between_snapshots=1024)
-        cluster.start_all()
-        rng = cluster.stream("admin")
-        await create_topic(cluster, rng, 2, min_isr=2)
-        away = cluster.node(3)
-        assert away.broker is not None
-        knew = away.broker.driver.status().last_index
-        await away.cut_power()
-        for number in range(CHANGES):
-            await retain(cluster, 3_600_000 + number)
-        away.start()
+    cluster = SimCluster(5, 3, metadata_log_max_record_bytes_between_snapshots=1024)
+    cluster.start_all()
+    rng = cluster.stream("admin")
+    await create_topic(cluster, rng, 2, min_isr=2)
+    away = cluster.node(3)
+    assert away.broker is not None
+    knew = away.broker.driver.status().last_index
+    await away.cut_power()
+    for number in range(CHANGES):
+        await retain(cluster, 3_600_000 + number)
+    away.start()
 
-        def equal() -> bool:
-            images = [broker.image for broker in cluster.brokers()]
-            return len(images) == 3 and all(
-                image.configs == images[0].configs and all(len(each.isr) == 3 for _, _, each in image.partitions())
-                for image in images
-            )
+    def equal() -> bool:
+        images = [broker.image for broker in cluster.brokers()]
+        return len(images) == 3 and all(
+            image.configs == images[0].configs and all(len(each.isr) == 3 for _, _, each in image.partitions())
+            for image in images
+        )
 
-        await until(equal, 30.0, "all changes on all nodes, all replicas in sync")
-        assert away.broker is not None
-        assert away.broker.driver.status().first_index > knew + 1
-        await cluster.stop()
-
-    simulate(run())
+    await until(equal, 30.0, "all changes on all nodes, all replicas in sync")
+    assert away.broker is not None
+    assert away.broker.driver.status().first_index > knew + 1
+    await cluster.stop()

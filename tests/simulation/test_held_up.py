@@ -42,64 +42,62 @@ def _fenced(broker: Broker) -> list[int]:
 
 
 @pytest.mark.parametrize("seed", seeds(5))
-def test_no_broker_is_fenced_after_a_pause_of_all_nodes(seed: int) -> None:
-    async def run() -> None:
-        cluster = SimCluster(seed, broker_session_timeout_ms=SESSION_MS, controller_quorum_election_timeout_ms=5000)
-        await cluster.found()
-        controller = await _serving(cluster)
-        epochs = {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
-        loop = asyncio.get_running_loop()
-        assert isinstance(loop, SimLoop)
-        offset = controller.image.offset
-        for _ in range(5):
-            await asyncio.sleep(0.7)
-            loop.hold_up(1.2 * SESSION_MS / 1000)
-        await asyncio.sleep(2.0)
-        assert controller.image.offset == offset, "somebody was fenced, and unfenced again"
-        assert epochs == {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_no_broker_is_fenced_after_a_pause_of_all_nodes(seed: int) -> None:
+    cluster = SimCluster(seed, broker_session_timeout_ms=SESSION_MS, controller_quorum_election_timeout_ms=5000)
+    await cluster.found()
+    controller = await _serving(cluster)
+    epochs = {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
+    loop = asyncio.get_running_loop()
+    assert isinstance(loop, SimLoop)
+    offset = controller.image.offset
+    for _ in range(5):
+        await asyncio.sleep(0.7)
+        loop.hold_up(1.2 * SESSION_MS / 1000)
+    await asyncio.sleep(2.0)
+    assert controller.image.offset == offset, "somebody was fenced, and unfenced again"
+    assert epochs == {each.node_id: each.broker_epoch for each in controller.image.brokers.values()}
+    await cluster.stop()
 
 
-def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.virtual_time
+async def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_lease(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     """Two leases expire at once, and the change that fences the first broker takes longer than a heartbeat."""
 
-    async def run() -> None:
-        cluster = SimCluster(1)
-        await cluster.found()
-        controller = await _serving(cluster)
-        others = [node_id for node_id in (1, 2, 3) if node_id != controller.node_id]
-        fenced: list[int] = []
-        settle, expired = QuorumController._settle_some, BrokerLeases.expired
-        applied = QuorumController._applied
+    cluster = SimCluster(1)
+    await cluster.found()
+    controller = await _serving(cluster)
+    others = [node_id for node_id in (1, 2, 3) if node_id != controller.node_id]
+    fenced: list[int] = []
+    settle, expired = QuorumController._settle_some, BrokerLeases.expired
+    applied = QuorumController._applied
 
-        async def noting(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
-            if isinstance(request, FenceBroker):
-                fenced.append(request.node_id)
-            await settle(self, request)
+    async def noting(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
+        if isinstance(request, FenceBroker):
+            fenced.append(request.node_id)
+        await settle(self, request)
 
-        async def slow(self: QuorumController, proposed: Any) -> None:
-            if fenced:
-                await asyncio.sleep(1.0)
-            await applied(self, proposed)
+    async def slow(self: QuorumController, proposed: Any) -> None:
+        if fenced:
+            await asyncio.sleep(1.0)
+        await applied(self, proposed)
 
-        def both_at_once(self: BrokerLeases, now_ms: int) -> list[int]:
-            if fenced:
-                return expired(self, now_ms)
-            for node_id in others:
-                self.forget(node_id)
-            return others
+    def both_at_once(self: BrokerLeases, now_ms: int) -> list[int]:
+        if fenced:
+            return expired(self, now_ms)
+        for node_id in others:
+            self.forget(node_id)
+        return others
 
-        monkeypatch.setattr(QuorumController, "_settle_some", noting)
-        monkeypatch.setattr(QuorumController, "_applied", slow)
-        monkeypatch.setattr(BrokerLeases, "expired", both_at_once)
-        await until(lambda: bool(_fenced(controller)), 10, "a fenced broker")
-        await asyncio.sleep(2.0)
-        assert fenced == others[:1]
-        await cluster.stop()
-
-    simulate(run())
+    monkeypatch.setattr(QuorumController, "_settle_some", noting)
+    monkeypatch.setattr(QuorumController, "_applied", slow)
+    monkeypatch.setattr(BrokerLeases, "expired", both_at_once)
+    await until(lambda: bool(_fenced(controller)), 10, "a fenced broker")
+    await asyncio.sleep(2.0)
+    assert fenced == others[:1]
+    await cluster.stop()
 
 
 async def _with_many(cluster: SimCluster, *, partitions: int, replication_factor: int) -> tuple[Broker, int]:

@@ -15,10 +15,11 @@ from ottla.client.maintenance.reassignment_plan import plan_rebalance
 from ottla.client.producer import Producer
 from ottla.cluster.settings.node_config import NodeConfig
 from ottla.kraft.metadata.records import HOSTS_LEVEL
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from tests.simulation.brokers import TOPIC, connect_clients, controller_id
 from tests.support.seeds import seeds
+
+pytestmark = pytest.mark.virtual_time
 
 VOTERS, PARTITIONS, LIMIT_S = (1, 2, 3), 6, 60.0
 
@@ -81,59 +82,50 @@ async def under_load(cluster: HostsCluster) -> AsyncIterator[Admin]:
 
 @pytest.mark.parametrize("has_controller", [True, False])
 @pytest.mark.parametrize("seed", seeds(10))
-def test_nothing_is_lost_with_a_host_and_its_disks(seed: int, has_controller: bool) -> None:
-    async def story() -> None:
-        cluster = HostsCluster(seed)
-        async with under_load(cluster):
-            voter = next(voter for voter in VOTERS if (voter == controller_id(cluster)) == has_controller)
-            await asyncio.gather(cluster.node(voter).lose_folder(), cluster.node(voter + 3).lose_folder())
-
-    simulate(story())
+async def test_nothing_is_lost_with_a_host_and_its_disks(seed: int, has_controller: bool) -> None:
+    cluster = HostsCluster(seed)
+    async with under_load(cluster):
+        voter = next(voter for voter in VOTERS if (voter == controller_id(cluster)) == has_controller)
+        await asyncio.gather(cluster.node(voter).lose_folder(), cluster.node(voter + 3).lose_folder())
 
 
 @pytest.mark.parametrize("seed", seeds(5))
-def test_hosts_that_are_told_to_stop_at_once_restart_in_turn(seed: int) -> None:
-    async def story() -> None:
-        cluster = HostsCluster(seed)
+async def test_hosts_that_are_told_to_stop_at_once_restart_in_turn(seed: int) -> None:
+    cluster = HostsCluster(seed)
 
-        async def restart(voter: int) -> None:
-            await asyncio.gather(cluster.node(voter).leave(3600), cluster.node(voter + 3).leave(3600))
-            await cluster.start(voter, voter + 3)
+    async def restart(voter: int) -> None:
+        await asyncio.gather(cluster.node(voter).leave(3600), cluster.node(voter + 3).leave(3600))
+        await cluster.start(voter, voter + 3)
 
-        def is_done() -> bool:
-            assert cluster.smallest_isr() >= 2
-            return restarts.done()
+    def is_done() -> bool:
+        assert cluster.smallest_isr() >= 2
+        return restarts.done()
 
-        async with under_load(cluster):
-            restarts = asyncio.gather(*map(restart, cluster.rng.sample(VOTERS, 2)))
-            await until(is_done, LIMIT_S, "both restarts")
-            await restarts
-
-    simulate(story())
+    async with under_load(cluster):
+        restarts = asyncio.gather(*map(restart, cluster.rng.sample(VOTERS, 2)))
+        await until(is_done, LIMIT_S, "both restarts")
+        await restarts
 
 
-def test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them() -> None:
-    async def story() -> None:
-        cluster = HostsCluster(1)
-        cluster.settings["initial_metadata_level"] = HOSTS_LEVEL - 1
+async def test_raising_the_level_reveals_shared_hosts_and_a_rebalance_separates_them() -> None:
+    cluster = HostsCluster(1)
+    cluster.settings["initial_metadata_level"] = HOSTS_LEVEL - 1
 
-        def hosts() -> set[int]:
-            return {broker.image.hosts().count(cluster.ids) for broker in cluster.brokers()}
+    def hosts() -> set[int]:
+        return {broker.image.hosts().count(cluster.ids) for broker in cluster.brokers()}
 
-        async with under_load(cluster) as admin:
-            assert await execute_rebalance(admin, {(TOPIC, 0): [1, 4, 2]}, None) == []
-            assert hosts() == {6}
-            await admin.update_metadata_level(HOSTS_LEVEL)
-            await until(lambda: hosts() == {3}, LIMIT_S, "the hosts")
-            finding = await check_cluster(cluster.bootstrap)
-            assert finding.problems == []
-            assert "`ottla cluster rebalance` separates them" in finding.warnings[0]
+    async with under_load(cluster) as admin:
+        assert await execute_rebalance(admin, {(TOPIC, 0): [1, 4, 2]}, None) == []
+        assert hosts() == {6}
+        await admin.update_metadata_level(HOSTS_LEVEL)
+        await until(lambda: hosts() == {3}, LIMIT_S, "the hosts")
+        finding = await check_cluster(cluster.bootstrap)
+        assert finding.problems == []
+        assert "`ottla cluster rebalance` separates them" in finding.warnings[0]
 
-            assert await execute_rebalance(admin, (await plan_rebalance(admin)).moves, 100_000) == []
-            assert (await check_cluster(cluster.bootstrap)).warnings == []
-            assert (await plan_rebalance(admin)).moves == {}
-            image = cluster.brokers()[0].image
-            assert all(partition.leader == partition.preferred_leader for _, _, partition in image.partitions())
-            assert not [key for values in image.configs.values() for key in values if "throttled" in key]
-
-    simulate(story())
+        assert await execute_rebalance(admin, (await plan_rebalance(admin)).moves, 100_000) == []
+        assert (await check_cluster(cluster.bootstrap)).warnings == []
+        assert (await plan_rebalance(admin)).moves == {}
+        image = cluster.brokers()[0].image
+        assert all(partition.leader == partition.preferred_leader for _, _, partition in image.partitions())
+        assert not [key for values in image.configs.values() for key in values if "throttled" in key]

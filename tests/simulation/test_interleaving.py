@@ -3,6 +3,8 @@
 import asyncio
 import random
 
+import pytest
+
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.interleaving import INTERLEAVING, Interleaving
@@ -30,10 +32,8 @@ def test_the_seed_decides_which_pauses_yield() -> None:
     assert yielding_pauses(1, 0.5) == yielding_pauses(1, 0.5) != yielding_pauses(2, 0.5)
 
 
-def test_time_passes_before_and_after_the_work_of_a_thread() -> None:
-    async def run() -> None:
-        now = asyncio.get_running_loop().time
-        began_s = now()
-        assert began_s < await run_in_cpu_thread(now) < now()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_time_passes_before_and_after_the_work_of_a_thread() -> None:
+    now = asyncio.get_running_loop().time
+    began_s = now()
+    assert began_s < await run_in_cpu_thread(now) < now()

@@ -43,31 +43,29 @@ def test_nothing_read_from_a_follower_is_taken_back(seed: int, monkeypatch: pyte
         assert result.read_from in (-1, 2)
 
 
-def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset() -> None:
+@pytest.mark.virtual_time
+async def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset() -> None:
     """A leader may have missed a deletion. The follower would send the consumer back to it, again and again."""
 
-    async def run() -> None:
-        target = SimulatedTarget(ChaosScenario(), 0)
-        cluster = target.cluster
-        await cluster.found()
-        await target.admin.create_topic("t", 1, 3, {})
-        async with Producer(target.grpc) as producer:
-            await producer.send("t", b"deleted")
-        leader_id, follower_id, _ = (await target.admin.layouts(1, "t"))[0].replicas
-        leader, follower = (cluster.brokers()[node - 1] for node in (leader_id, follower_id))
-        (replica,) = follower.replicas.partitions.values()
-        await until(lambda: replica.high_watermark == 1, 5, "the follower's high watermark")
-        replica.log.advance_local_start(1)
-        await target.perform("stop", follower_id)
-        await target.perform("start", follower_id)
+    target = SimulatedTarget(ChaosScenario(), 0)
+    cluster = target.cluster
+    await cluster.found()
+    await target.admin.create_topic("t", 1, 3, {})
+    async with Producer(target.grpc) as producer:
+        await producer.send("t", b"deleted")
+    leader_id, follower_id, _ = (await target.admin.layouts(1, "t"))[0].replicas
+    leader, follower = (cluster.brokers()[node - 1] for node in (leader_id, follower_id))
+    (replica,) = follower.replicas.partitions.values()
+    await until(lambda: replica.high_watermark == 1, 5, "the follower's high watermark")
+    replica.log.advance_local_start(1)
+    await target.perform("stop", follower_id)
+    await target.perform("start", follower_id)
 
-        def read_from(offset: int) -> int:
-            reader = FetchClient(any_replica=True, near=lambda node: node == follower_id)
-            position = FetchPosition("t", 0, offset, -1, 1000)
-            return FetchService(leader.partitions).read(ANYBODY, position, 1000, reader=reader).read_from
+    def read_from(offset: int) -> int:
+        reader = FetchClient(any_replica=True, near=lambda node: node == follower_id)
+        position = FetchPosition("t", 0, offset, -1, 1000)
+        return FetchService(leader.partitions).read(ANYBODY, position, 1000, reader=reader).read_from
 
-        await until(lambda: cluster.is_whole() and read_from(1) == follower_id, 30, "the follower's return")
-        assert read_from(0) == -1
-        await target.close()
-
-    simulate(run())
+    await until(lambda: cluster.is_whole() and read_from(1) == follower_id, 30, "the follower's return")
+    assert read_from(0) == -1
+    await target.close()

@@ -98,38 +98,34 @@ def test_a_removed_voter_catches_up_from_a_snapshot(leader_goes: bool) -> None:
     simulate(_come_back(11, leader_goes=leader_goes, behind_a_snapshot=True))
 
 
-def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
-    async def run() -> None:
-        cluster = SimCluster(5, 3)
-        cluster.start_all()
-        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
-        leader = await _at_leader(cluster)
-        out = leader.node_id % 3 + 1
-        await leader.quorum.remove(out)
-        await asyncio.sleep(10)
-        assert leader.driver.node.membership.find(out) is None
-        await cluster.node(out).leave()
-        cluster.start_all()
-        await until(lambda: out in leader.driver.node.membership.learners, 20, "a learner")
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_voter_removed_alive_stays_out_until_it_is_started_again() -> None:
+    cluster = SimCluster(5, 3)
+    cluster.start_all()
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
+    leader = await _at_leader(cluster)
+    out = leader.node_id % 3 + 1
+    await leader.quorum.remove(out)
+    await asyncio.sleep(10)
+    assert leader.driver.node.membership.find(out) is None
+    await cluster.node(out).leave()
+    cluster.start_all()
+    await until(lambda: out in leader.driver.node.membership.learners, 20, "a learner")
+    await cluster.stop()
 
 
-def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_know() -> None:
+@pytest.mark.virtual_time
+async def test_a_voter_that_only_lost_touch_keeps_the_address_that_the_others_know() -> None:
     """The address that the voter reports for itself may work only on its own host."""
 
-    async def run() -> None:
-        cluster = SimCluster(6, 3)
-        await cluster.found()
-        leader = await _at_leader(cluster)
-        other = leader.node_id % 3 + 1
-        before = leader.driver.node.membership
-        asked = cluster.node(other).broker
-        assert asked is not None
-        join = JoinQuorum(other, "localhost:9190", directory_id=asked.joiner.introduction().directory_id)
-        await asked.quorum.join({leader.node_id: cluster.address(leader.node_id)}, join)
-        assert leader.driver.node.membership == before
-        await cluster.stop()
-
-    simulate(run())
+    cluster = SimCluster(6, 3)
+    await cluster.found()
+    leader = await _at_leader(cluster)
+    other = leader.node_id % 3 + 1
+    before = leader.driver.node.membership
+    asked = cluster.node(other).broker
+    assert asked is not None
+    join = JoinQuorum(other, "localhost:9190", directory_id=asked.joiner.introduction().directory_id)
+    await asked.quorum.join({leader.node_id: cluster.address(leader.node_id)}, join)
+    assert leader.driver.node.membership == before
+    await cluster.stop()

@@ -11,7 +11,6 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.acls import Acl, Operation, ResourceKind
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster
 from tests.cluster.security.authorization.secured import allow, deny
 from tests.simulation.brokers import TOPIC, call, create_topic
@@ -79,49 +78,45 @@ class Revocations:
 
 
 @pytest.mark.parametrize("seed", [1, *(pytest.param(each, marks=pytest.mark.level("ci")) for each in (2, 3, 4))])
-def test_a_denial_holds_on_all_nodes_within_a_session(seed: int) -> None:
-    async def run() -> None:
-        rights = Revocations(seed)
-        cluster = rights.cluster
-        cluster.start_all()
-        await create_topic(cluster, rights.rng, 1, min_isr=2)
-        await rights.create(allow(Operation.WRITE, ResourceKind.TOPIC, TOPIC, "User:*"), list(cluster.ids))
-        async with asyncio.TaskGroup() as tasks, asyncio.timeout(200):
-            checking = tasks.create_task(rights.check_nodes())
-            for number in range(ROUNDS):
-                await rights.deny_during_a_fault(number)
-            checking.cancel()
-        assert rights.seen.keys() == {"AuthorizationError", "NotCaughtUpError", "NotLeaderOrFollowerError"}
-        for broker in cluster.brokers():
-            broker.partitions.find(ANYBODY, "Produce", TOPIC, 0)
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_denial_holds_on_all_nodes_within_a_session(seed: int) -> None:
+    rights = Revocations(seed)
+    cluster = rights.cluster
+    cluster.start_all()
+    await create_topic(cluster, rights.rng, 1, min_isr=2)
+    await rights.create(allow(Operation.WRITE, ResourceKind.TOPIC, TOPIC, "User:*"), list(cluster.ids))
+    async with asyncio.TaskGroup() as tasks, asyncio.timeout(200):
+        checking = tasks.create_task(rights.check_nodes())
+        for number in range(ROUNDS):
+            await rights.deny_during_a_fault(number)
+        checking.cancel()
+    assert rights.seen.keys() == {"AuthorizationError", "NotCaughtUpError", "NotLeaderOrFollowerError"}
+    for broker in cluster.brokers():
+        broker.partitions.find(ANYBODY, "Produce", TOPIC, 0)
+    await cluster.stop()
 
 
-def test_a_node_that_was_cut_off_passes_on_nothing_that_its_old_acls_allowed() -> None:
+@pytest.mark.virtual_time
+async def test_a_node_that_was_cut_off_passes_on_nothing_that_its_old_acls_allowed() -> None:
     """Otherwise a former administrator could give itself new rights when the network heals."""
 
-    async def run() -> None:
-        rights = Revocations(1)
-        cluster = rights.cluster
-        cluster.start_all()
-        await create_topic(cluster, rights.rng, 1, min_isr=2)
-        victim, *others = cluster.ids
-        broker = cluster.node(victim).broker
-        assert broker is not None
-        for other in others:
-            cluster.cut(victim, other)
-            cluster.cut(other, victim)
-        await rights.create(deny(Operation.ALTER, ResourceKind.CLUSTER), others)
-        await asyncio.sleep(2 * SESSION_S)
-        with pytest.raises(ControllerUnavailableError):
-            await call(cluster, rights.rng, broker, broker.delays.check(TOPIC, b"", DueTime(0, 1000)))
-        wanted = allow(Operation.ALL, ResourceKind.TOPIC, "*")
-        asyncio.get_running_loop().call_later(0.2, cluster.heal_all)
-        with pytest.raises(ControllerUnavailableError, match="the ACLs have changed"):
-            await call(cluster, rights.rng, broker, broker.acls.create_acls(ANYBODY, [wanted], None))
-        assert wanted.pattern not in broker.image.acls
-        await cluster.stop()
-
-    simulate(run())
+    rights = Revocations(1)
+    cluster = rights.cluster
+    cluster.start_all()
+    await create_topic(cluster, rights.rng, 1, min_isr=2)
+    victim, *others = cluster.ids
+    broker = cluster.node(victim).broker
+    assert broker is not None
+    for other in others:
+        cluster.cut(victim, other)
+        cluster.cut(other, victim)
+    await rights.create(deny(Operation.ALTER, ResourceKind.CLUSTER), others)
+    await asyncio.sleep(2 * SESSION_S)
+    with pytest.raises(ControllerUnavailableError):
+        await call(cluster, rights.rng, broker, broker.delays.check(TOPIC, b"", DueTime(0, 1000)))
+    wanted = allow(Operation.ALL, ResourceKind.TOPIC, "*")
+    asyncio.get_running_loop().call_later(0.2, cluster.heal_all)
+    with pytest.raises(ControllerUnavailableError, match="the ACLs have changed"):
+        await call(cluster, rights.rng, broker, broker.acls.create_acls(ANYBODY, [wanted], None))
+    assert wanted.pattern not in broker.image.acls
+    await cluster.stop()

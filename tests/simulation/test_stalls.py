@@ -25,6 +25,8 @@ from tests.simulation.one_partition import leading, produce, start
 from tests.storage.batches import values_of
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.virtual_time
+
 SESSION_S = 1.3
 LAPSED = NotLeaderOrFollowerError("the lease has expired")
 
@@ -43,41 +45,32 @@ async def stall(cluster: SimCluster, node: int, seconds: float) -> None:
 
 
 @pytest.mark.parametrize("sessions", [1.1, 10])
-def test_the_only_voter_keeps_its_lease_through_a_stall(sessions: float) -> None:
-    async def run() -> None:
-        cluster = await start(1, nodes=1)
-        broker, ends = await leading(cluster), list[None]()
-        broker.lease.on_end.add(lambda: ends.append(None))
-        offset = broker.image.offset
-        await stall(cluster, 1, sessions * SESSION_S)
-        await produce(broker, ACKS_ALL, 1.0)
-        await asyncio.sleep(2 * SESSION_S)
-        assert (ends, broker.image.offset) == ([], offset)
-        await cluster.stop()
-
-    simulate(run())
+async def test_the_only_voter_keeps_its_lease_through_a_stall(sessions: float) -> None:
+    cluster = await start(1, nodes=1)
+    broker, ends = await leading(cluster), list[None]()
+    broker.lease.on_end.add(lambda: ends.append(None))
+    offset = broker.image.offset
+    await stall(cluster, 1, sessions * SESSION_S)
+    await produce(broker, ACKS_ALL, 1.0)
+    await asyncio.sleep(2 * SESSION_S)
+    assert (ends, broker.image.offset) == ([], offset)
+    await cluster.stop()
 
 
-def test_the_only_voter_is_fenced_when_it_asks_for_it() -> None:
-    async def run() -> None:
-        cluster = await start(1, nodes=1)
-        broker = await leading(cluster)
-        broker.lease.give_up()
-        await until(lambda: broker.image.brokers[1].fenced, 2.0, "its fencing")
-        await cluster.stop()
-
-    simulate(run())
+async def test_the_only_voter_is_fenced_when_it_asks_for_it() -> None:
+    cluster = await start(1, nodes=1)
+    broker = await leading(cluster)
+    broker.lease.give_up()
+    await until(lambda: broker.image.brokers[1].fenced, 2.0, "its fencing")
+    await cluster.stop()
 
 
-def test_a_controller_with_other_voters_loses_its_lease_through_a_stall() -> None:
-    async def run() -> None:
-        cluster = await start(1)
-        (controller,) = (broker for broker in cluster.brokers() if broker.controller.active)
-        await stall(cluster, controller.node_id, 1.1 * SESSION_S)
-        assert not controller.lease.holds
-        await cluster.stop()
-
-    simulate(run())
+async def test_a_controller_with_other_voters_loses_its_lease_through_a_stall() -> None:
+    cluster = await start(1)
+    (controller,) = (broker for broker in cluster.brokers() if broker.controller.active)
+    await stall(cluster, controller.node_id, 1.1 * SESSION_S)
+    assert not controller.lease.holds
+    await cluster.stop()
 
 
 Fate = tuple[bool, OttlaError | None]

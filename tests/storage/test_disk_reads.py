@@ -47,22 +47,20 @@ def read(log: PartitionLog, offset: int, reads: DiskReads) -> object:
 
 
 @pytest.mark.parametrize("lost_files", [(), ("index",)])
-def test_only_threads_wait_for_the_disk(lost_files: tuple[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        disk = SimDisk(random.Random(0))
-        log, blocking_reads = await evicted_log(disk), record_blocking_reads(monkeypatch)
-        for path in disk.files():
-            if path.endswith(lost_files):
-                await disk.remove(path)
-        assert await log.max_timestamp(end_offset=24) == (0, NOW_MS, 0)
-        results = [await read_without_blocking(partial(read, log, offset)) for offset in range(24)]
-        log.advance_local_start(7)
-        assert await log.offset_for_timestamp(NOW_MS, end_offset=24) == (7, NOW_MS, 0)
-        assert not blocking_reads
-        assert results[7:] == [read(log, offset, BLOCKING) for offset in range(7, 24)]
-        assert blocking_reads
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_only_threads_wait_for_the_disk(lost_files: tuple[str], monkeypatch: pytest.MonkeyPatch) -> None:
+    disk = SimDisk(random.Random(0))
+    log, blocking_reads = await evicted_log(disk), record_blocking_reads(monkeypatch)
+    for path in disk.files():
+        if path.endswith(lost_files):
+            await disk.remove(path)
+    assert await log.max_timestamp(end_offset=24) == (0, NOW_MS, 0)
+    results = [await read_without_blocking(partial(read, log, offset)) for offset in range(24)]
+    log.advance_local_start(7)
+    assert await log.offset_for_timestamp(NOW_MS, end_offset=24) == (7, NOW_MS, 0)
+    assert not blocking_reads
+    assert results[7:] == [read(log, offset, BLOCKING) for offset in range(7, 24)]
+    assert blocking_reads
 
 
 @pytest.mark.parametrize("seed", seeds(20))
@@ -94,20 +92,18 @@ def test_a_log_may_change_during_a_read(change: str, seed: int) -> None:
     simulate(run())
 
 
-def test_damage_and_errors_of_a_thread_reach_the_reader() -> None:
-    async def run() -> None:
-        disk = SimDisk(random.Random(0))
-        log = await evicted_log(disk)
-        disk.flip_bit(log.segments[0].path, 65)
-        with pytest.raises(LogDamagedError):
-            await read_without_blocking(partial(read, log, 0))
-        disk.fail_reads = errno.EIO
-        with pytest.raises(LogDamagedError, match="cannot read"):
-            await read_without_blocking(partial(read, log, 10))
-        assert any(10 in offsets for offsets in log.repair.damaged_offsets())
-        assert log.offline is None
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_damage_and_errors_of_a_thread_reach_the_reader() -> None:
+    disk = SimDisk(random.Random(0))
+    log = await evicted_log(disk)
+    disk.flip_bit(log.segments[0].path, 65)
+    with pytest.raises(LogDamagedError):
+        await read_without_blocking(partial(read, log, 0))
+    disk.fail_reads = errno.EIO
+    with pytest.raises(LogDamagedError, match="cannot read"):
+        await read_without_blocking(partial(read, log, 10))
+    assert any(10 in offsets for offsets in log.repair.damaged_offsets())
+    assert log.offline is None
 
 
 def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -128,19 +124,16 @@ def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: py
     disk.close_disk()
 
 
-def test_slow_reads_do_not_delay_a_sync(tmp_path: Path) -> None:
-    async def run() -> None:
-        disk, synced = RealDisk(tmp_path), threading.Event()
-        file = disk.open("file", create=True)
+async def test_slow_reads_do_not_delay_a_sync(tmp_path: Path) -> None:
+    disk, synced = RealDisk(tmp_path), threading.Event()
+    file = disk.open("file", create=True)
 
-        async def sync() -> bool:
-            await disk.sync([file])
-            synced.set()
-            return True
+    async def sync() -> bool:
+        await disk.sync([file])
+        synced.set()
+        return True
 
-        reads = [disk.read_in_thread(file, partial(synced.wait, LIMIT_S)) for _ in range(real_disk.READ_THREADS + 1)]
-        assert all(await asyncio.gather(*reads, sync()))
-        file.close()
-        disk.close_disk()
-
-    asyncio.run(run())
+    reads = [disk.read_in_thread(file, partial(synced.wait, LIMIT_S)) for _ in range(real_disk.READ_THREADS + 1)]
+    assert all(await asyncio.gather(*reads, sync()))
+    file.close()
+    disk.close_disk()

@@ -5,7 +5,6 @@ import random
 import pytest
 
 from ottla.lab.disk import SimDisk
-from ottla.lab.loop import simulate
 from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.partition_log import PartitionLog
@@ -23,6 +22,8 @@ from tests.storage.test_repair import (
     unreadable_offsets,
 )
 
+pytestmark = pytest.mark.virtual_time
+
 
 async def overwrite(log: PartitionLog, number: int) -> None:
     """Overwrite a segment in place with that of another log, which has the same offsets, epochs and sizes."""
@@ -38,57 +39,45 @@ async def overwrite(log: PartitionLog, number: int) -> None:
 
 @pytest.mark.parametrize("restarts", [False, True])
 @pytest.mark.parametrize("is_read", [False, True])
-def test_a_segment_of_another_log_is_damage(restarts: bool, is_read: bool) -> None:
-    async def run() -> None:
-        intact, log = await plain_log(), await plain_log()
-        log.read(5, 1, end_offset=14)
-        await overwrite(log, 1)
-        log = restart(log) if restarts else log
-        if is_read:
-            assert unreadable_offsets(log, intact) == list(range(5, 10))
-            with pytest.raises(LogDamagedError):
-                list(log.segments[1].only_intact(log.segments[1].batches(7)))
-        assert await scrub(log) == [range(5, 10)]
-        log = restart(log)
-        assert log.repair.damaged_offsets() == [range(5, 10)]
-        await repair(log, copies_from(intact))
-        assert_equal(restart(log), intact)
-
-    simulate(run())
+async def test_a_segment_of_another_log_is_damage(restarts: bool, is_read: bool) -> None:
+    intact, log = await plain_log(), await plain_log()
+    log.read(5, 1, end_offset=14)
+    await overwrite(log, 1)
+    log = restart(log) if restarts else log
+    if is_read:
+        assert unreadable_offsets(log, intact) == list(range(5, 10))
+        with pytest.raises(LogDamagedError):
+            list(log.segments[1].only_intact(log.segments[1].batches(7)))
+    assert await scrub(log) == [range(5, 10)]
+    log = restart(log)
+    assert log.repair.damaged_offsets() == [range(5, 10)]
+    await repair(log, copies_from(intact))
+    assert_equal(restart(log), intact)
 
 
-def test_an_active_segment_of_another_log_is_a_lost_end() -> None:
-    async def run() -> None:
-        log = await plain_log()
-        await overwrite(log, 2)
-        log = restart(log)
-        assert (log.log_end_offset, log.lost_end) == (10, True)
-
-    simulate(run())
+async def test_an_active_segment_of_another_log_is_a_lost_end() -> None:
+    log = await plain_log()
+    await overwrite(log, 2)
+    log = restart(log)
+    assert (log.log_end_offset, log.lost_end) == (10, True)
 
 
 @pytest.mark.parametrize("restarts", [False, True])
-def test_an_offset_that_moves_within_a_gap_is_noticed_without_the_index(restarts: bool) -> None:
-    async def run() -> None:
-        intact, log = await compacted_log(), await compacted_log()
-        segment = log.segments[0]
-        position, header = list(iter_headers(log.read(0, 1000, end_offset=99)))[1]
-        assert header.base_offset == 5
-        disk_of(log).flip_bit(segment.path, position + 7, 0)
-        await log.disk.remove(f"{segment.stem}.index")
-        segment.release_indexes()
-        log = restart(log) if restarts else log
-        assert 5 in unreadable_offsets(log, intact)
-        await repair(log, copies_from(intact))
-        assert_equal(log, intact)
-
-    simulate(run())
+async def test_an_offset_that_moves_within_a_gap_is_noticed_without_the_index(restarts: bool) -> None:
+    intact, log = await compacted_log(), await compacted_log()
+    segment = log.segments[0]
+    position, header = list(iter_headers(log.read(0, 1000, end_offset=99)))[1]
+    assert header.base_offset == 5
+    disk_of(log).flip_bit(segment.path, position + 7, 0)
+    await log.disk.remove(f"{segment.stem}.index")
+    segment.release_indexes()
+    log = restart(log) if restarts else log
+    assert 5 in unreadable_offsets(log, intact)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
 
 
-def test_a_lost_index_is_no_damage() -> None:
-    async def run() -> None:
-        intact, log = await compacted_log(), await compacted_log()
-        await log.disk.remove(f"{log.segments[0].stem}.index")
-        assert_equal(restart(log), intact)
-
-    simulate(run())
+async def test_a_lost_index_is_no_damage() -> None:
+    intact, log = await compacted_log(), await compacted_log()
+    await log.disk.remove(f"{log.segments[0].stem}.index")
+    assert_equal(restart(log), intact)

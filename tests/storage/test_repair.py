@@ -25,6 +25,8 @@ from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, va
 from tests.storage.test_transactions import batch_of, read_committed
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.virtual_time
+
 CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=150)
 COMPACTED = msgspec.structs.replace(CONFIG, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
 SIZE = len(batch(b"00"))
@@ -129,23 +131,20 @@ def assert_equal(log: PartitionLog, intact: PartitionLog) -> None:
 
 @pytest.mark.parametrize("is_compacted", [False, True])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_every_bit_outside_the_crc_is_checked(is_compacted: bool, restarts: bool) -> None:
-    async def run() -> None:
-        intact = await (compacted_log() if is_compacted else plain_log())
-        ((position, header),) = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1:2]
-        for bit in (*range(40, 64), *range(80, 96), *range(112, 130), 8 * HEADER_BYTES):
-            log = await (compacted_log() if is_compacted else plain_log())
-            disk_of(log).flip_bit(log.segments[0].path, position + bit // 8, bit % 8)
-            log = restart(log) if restarts else log
-            assert header.base_offset in unreadable_offsets(log, intact), bit
-            assert log.is_damaged
-            (damaged,) = await scrub(log)
-            assert [base for base, _, _ in batches_of(intact) if base in damaged] == [header.base_offset], bit
-            assert unreadable_offsets(log, intact) == list(damaged)
-            await repair(log, copies_from(intact))
-            assert_equal(log, intact)
-
-    simulate(run())
+async def test_every_bit_outside_the_crc_is_checked(is_compacted: bool, restarts: bool) -> None:
+    intact = await (compacted_log() if is_compacted else plain_log())
+    ((position, header),) = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1:2]
+    for bit in (*range(40, 64), *range(80, 96), *range(112, 130), 8 * HEADER_BYTES):
+        log = await (compacted_log() if is_compacted else plain_log())
+        disk_of(log).flip_bit(log.segments[0].path, position + bit // 8, bit % 8)
+        log = restart(log) if restarts else log
+        assert header.base_offset in unreadable_offsets(log, intact), bit
+        assert log.is_damaged
+        (damaged,) = await scrub(log)
+        assert [base for base, _, _ in batches_of(intact) if base in damaged] == [header.base_offset], bit
+        assert unreadable_offsets(log, intact) == list(damaged)
+        await repair(log, copies_from(intact))
+        assert_equal(log, intact)
 
 
 def test_a_segment_of_the_first_release_gets_checks_of_order_and_then_a_complete_index() -> None:
@@ -175,69 +174,60 @@ def test_a_segment_of_the_first_release_gets_checks_of_order_and_then_a_complete
     simulate(run())
 
 
-def test_the_last_batch_of_a_compacted_log_cannot_move_its_end() -> None:
-    async def run() -> None:
-        log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
-        for _ in range(2):
-            log.append_as_leader(batch(b"00", key=b"k"), 1, NOW_MS)
-        await flush(log)
-        disk_of(log).flip_bit(log.segments[0].path, log.segments[0].size // 2 + 7, 4)
-        log = restart(log)
-        assert (log.log_end_offset, log.lost_end) == (1, True)
-
-    simulate(run())
+async def test_the_last_batch_of_a_compacted_log_cannot_move_its_end() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
+    for _ in range(2):
+        log.append_as_leader(batch(b"00", key=b"k"), 1, NOW_MS)
+    await flush(log)
+    disk_of(log).flip_bit(log.segments[0].path, log.segments[0].size // 2 + 7, 4)
+    log = restart(log)
+    assert (log.log_end_offset, log.lost_end) == (1, True)
 
 
 @pytest.mark.parametrize("seed", seeds(130))
-def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: int) -> None:
-    async def run() -> None:
-        rng, intact, log = random.Random(seed), await transactional_log(seed), await transactional_log(seed)
-        disk, segment = disk_of(log), rng.choice(log.segments[:-1])
-        data, at = disk.files()[segment.path], rng.randrange(segment.size)
-        match rng.choice(["flip", "garbage", "shrink", "remove"]):
-            case "flip":
-                disk.flip_bit(segment.path, at, rng.randrange(8))
-            case "garbage":
-                disk.overwrite(segment.path, (data[:at] + rng.randbytes(150) + data[at + 150 :])[: len(data)])
-            case "shrink":
-                disk.overwrite(segment.path, data[:at])
-            case _:
-                await disk.remove(segment.path)
-        for path in list(disk.files()):
-            if not path.endswith(".log") and rng.random() < 0.1:
-                disk.flip_bit(path, 16)
-        for _ in range(rng.randrange(3)):
-            log = restart(log)
-            unreadable_offsets(log, intact)
-            with contextlib.suppress(LogDamagedError):
-                assert read_committed(log).keys() <= read_committed(intact).keys()
-            await log.checkpoint()
-        await repair(log, copies_from(intact))
-        assert_equal(log, intact)
+async def test_producers_transactions_and_epochs_are_right_after_a_repair(seed: int) -> None:
+    rng, intact, log = random.Random(seed), await transactional_log(seed), await transactional_log(seed)
+    disk, segment = disk_of(log), rng.choice(log.segments[:-1])
+    data, at = disk.files()[segment.path], rng.randrange(segment.size)
+    match rng.choice(["flip", "garbage", "shrink", "remove"]):
+        case "flip":
+            disk.flip_bit(segment.path, at, rng.randrange(8))
+        case "garbage":
+            disk.overwrite(segment.path, (data[:at] + rng.randbytes(150) + data[at + 150 :])[: len(data)])
+        case "shrink":
+            disk.overwrite(segment.path, data[:at])
+        case _:
+            await disk.remove(segment.path)
+    for path in list(disk.files()):
+        if not path.endswith(".log") and rng.random() < 0.1:
+            disk.flip_bit(path, 16)
+    for _ in range(rng.randrange(3)):
         log = restart(log)
-        assert_equal(log, intact)
-        for replica in (log, intact):
-            replica.truncate_to(5 + seed % 30)
-        assert_equal(log, intact)
-
-    simulate(run())
-
-
-def test_a_start_that_could_not_replay_all_batches_decides_nothing_about_producers() -> None:
-    async def run() -> None:
-        intact, log = await plain_log(checkpoint=False), await plain_log(checkpoint=False)
-        disk_of(log).flip_bit(log.segments[1].path, SIZE + 65)
-        log = restart(log)
+        unreadable_offsets(log, intact)
+        with contextlib.suppress(LogDamagedError):
+            assert read_committed(log).keys() <= read_committed(intact).keys()
         await log.checkpoint()
-        log = restart(log)
-        assert log.last_stable_offset(14) == 6
-        with pytest.raises(LogDamagedError, match="producers and leader epochs are not known"):
-            log.append_as_leader(batch(b"p", producer_id=1, base_sequence=0), 3, NOW_MS)
-        await repair(log, copies_from(intact))
-        assert log.last_stable_offset(14) == 14
-        assert_equal(log, intact)
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+    log = restart(log)
+    assert_equal(log, intact)
+    for replica in (log, intact):
+        replica.truncate_to(5 + seed % 30)
+    assert_equal(log, intact)
 
-    simulate(run())
+
+async def test_a_start_that_could_not_replay_all_batches_decides_nothing_about_producers() -> None:
+    intact, log = await plain_log(checkpoint=False), await plain_log(checkpoint=False)
+    disk_of(log).flip_bit(log.segments[1].path, SIZE + 65)
+    log = restart(log)
+    await log.checkpoint()
+    log = restart(log)
+    assert log.last_stable_offset(14) == 6
+    with pytest.raises(LogDamagedError, match="producers and leader epochs are not known"):
+        log.append_as_leader(batch(b"p", producer_id=1, base_sequence=0), 3, NOW_MS)
+    await repair(log, copies_from(intact))
+    assert log.last_stable_offset(14) == 14
+    assert_equal(log, intact)
 
 
 @pytest.mark.parametrize("accepts", [False, True])
@@ -275,105 +265,87 @@ def test_a_crash_at_any_step_of_a_repair_loses_nothing(accepts: bool) -> None:
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
-def test_offsets_without_a_copy_stay_damaged_until_their_loss_is_accepted(is_compacted: bool) -> None:
-    async def run() -> None:
-        intact, log = [await (compacted_log() if is_compacted else plain_log()) for _ in range(2)]
-        first = batches_of(intact)[1][0]
-        await log.disk.remove(log.segments[0].path)
+async def test_offsets_without_a_copy_stay_damaged_until_their_loss_is_accepted(is_compacted: bool) -> None:
+    intact, log = [await (compacted_log() if is_compacted else plain_log()) for _ in range(2)]
+    first = batches_of(intact)[1][0]
+    await log.disk.remove(log.segments[0].path)
+    log = restart(log)
+    await repair(log, copies_from(intact, missing=range(first, first + 1)))
+    log = restart(log)
+    (lost,) = log.repair.damaged_offsets()
+    assert [base for base, _, _ in batches_of(intact) if base in lost] == [first]
+    assert unreadable_offsets(log, intact) == list(lost)
+    await repair(log, copies_from(intact, missing=lost), accepted=lost)
+    for opened in (log, restart(log)):
+        assert not opened.is_damaged
+    assert values_of(opened) == [value for value in values_of(intact) if value != b"%02d" % first]
+    assert (opened.purged_offset >= lost.stop) == is_compacted
+
+
+async def test_a_lost_end_is_known_until_the_log_has_reached_it_again() -> None:
+    intact, log = await plain_log(), await plain_log()
+    disk, path = disk_of(log), log.segments[-1].path
+    disk.flip_bit(path, 3 * SIZE + 65)
+    damaged_bytes = disk.files()[path][3 * SIZE :]
+    for _ in range(2):
         log = restart(log)
-        await repair(log, copies_from(intact, missing=range(first, first + 1)))
-        log = restart(log)
-        (lost,) = log.repair.damaged_offsets()
-        assert [base for base, _, _ in batches_of(intact) if base in lost] == [first]
-        assert unreadable_offsets(log, intact) == list(lost)
-        await repair(log, copies_from(intact, missing=lost), accepted=lost)
-        for opened in (log, restart(log)):
-            assert not opened.is_damaged
-        assert values_of(opened) == [value for value in values_of(intact) if value != b"%02d" % first]
-        assert (opened.purged_offset >= lost.stop) == is_compacted
-
-    simulate(run())
-
-
-def test_a_lost_end_is_known_until_the_log_has_reached_it_again() -> None:
-    async def run() -> None:
-        intact, log = await plain_log(), await plain_log()
-        disk, path = disk_of(log), log.segments[-1].path
-        disk.flip_bit(path, 3 * SIZE + 65)
-        damaged_bytes = disk.files()[path][3 * SIZE :]
-        for _ in range(2):
-            log = restart(log)
-            assert (log.log_end_offset, log.lost_end, log.is_damaged) == (13, True, False)
-            await log.checkpoint()
-        log.append_as_follower(batches_of(intact)[13][2])
-        await flush(log)
-        assert not log.lost_end
+        assert (log.log_end_offset, log.lost_end, log.is_damaged) == (13, True, False)
         await log.checkpoint()
-        log = restart(log)
-        assert not log.lost_end
-        assert_equal(log, intact)
-        assert [data for name, data in disk.files().items() if name.endswith(".damaged")] == [damaged_bytes]
+    log.append_as_follower(batches_of(intact)[13][2])
+    await flush(log)
+    assert not log.lost_end
+    await log.checkpoint()
+    log = restart(log)
+    assert not log.lost_end
+    assert_equal(log, intact)
+    assert [data for name, data in disk.files().items() if name.endswith(".damaged")] == [damaged_bytes]
 
-    simulate(run())
+
+async def test_the_active_segment_may_shrink_while_records_arrive() -> None:
+    intact, log = await plain_log(15), await plain_log()
+    disk, path = disk_of(log), log.segments[-1].path
+    disk.overwrite(path, disk.files()[path][: 2 * SIZE + 64])
+    log.append_as_follower(batches_of(intact)[14][2])
+    assert await scrub(log) == [range(12, 14)]
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
 
 
-def test_the_active_segment_may_shrink_while_records_arrive() -> None:
-    async def run() -> None:
-        intact, log = await plain_log(15), await plain_log()
-        disk, path = disk_of(log), log.segments[-1].path
-        disk.overwrite(path, disk.files()[path][: 2 * SIZE + 64])
-        log.append_as_follower(batches_of(intact)[14][2])
-        assert await scrub(log) == [range(12, 14)]
+async def test_only_the_batch_with_an_unreadable_sector_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
+    intact, log = await plain_log(), await plain_log()
+    read, path = SimFile.read, log.segments[1].path
+
+    def failing(file: SimFile, position: int, length: int) -> memoryview:
+        if file.node is bad_file and position <= SIZE + 65 < position + length:
+            raise OSError(errno.EIO, "Input/output error")
+        return read(file, position, length)
+
+    bad_file = disk_of(log).open(path).node
+    monkeypatch.setattr(SimFile, "read", failing)
+    assert 6 in unreadable_offsets(log, intact)
+    assert await scrub(log) == [range(6, 7)]
+    assert unreadable_offsets(log, intact) == [6]
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)
+
+
+async def test_read_errors_that_end_leave_no_damage() -> None:
+    intact, log = await plain_log(), await plain_log()
+    disk_of(log).fail_reads = errno.EIO
+    assert await scrub(log) == [range(5), range(5, 10), range(10, 14)]
+    with pytest.raises(LogDamagedError, match="check this node's disk"):
         await repair(log, copies_from(intact))
-        assert_equal(log, intact)
-
-    simulate(run())
-
-
-def test_only_the_batch_with_an_unreadable_sector_is_damaged(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        intact, log = await plain_log(), await plain_log()
-        read, path = SimFile.read, log.segments[1].path
-
-        def failing(file: SimFile, position: int, length: int) -> memoryview:
-            if file.node is bad_file and position <= SIZE + 65 < position + length:
-                raise OSError(errno.EIO, "Input/output error")
-            return read(file, position, length)
-
-        bad_file = disk_of(log).open(path).node
-        monkeypatch.setattr(SimFile, "read", failing)
-        assert 6 in unreadable_offsets(log, intact)
-        assert await scrub(log) == [range(6, 7)]
-        assert unreadable_offsets(log, intact) == [6]
-        await repair(log, copies_from(intact))
-        assert_equal(log, intact)
-
-    simulate(run())
+    disk_of(log).fail_reads = 0
+    await log.repair.check_segments(0)
+    assert_equal(log, intact)
 
 
-def test_read_errors_that_end_leave_no_damage() -> None:
-    async def run() -> None:
-        intact, log = await plain_log(), await plain_log()
-        disk_of(log).fail_reads = errno.EIO
-        assert await scrub(log) == [range(5), range(5, 10), range(10, 14)]
-        with pytest.raises(LogDamagedError, match="check this node's disk"):
-            await repair(log, copies_from(intact))
-        disk_of(log).fail_reads = 0
-        await log.repair.check_segments(0)
-        assert_equal(log, intact)
-
-    simulate(run())
-
-
-def test_a_batch_within_a_damaged_record_is_not_taken_for_one_of_the_log() -> None:
-    async def run() -> None:
-        log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig(), now_ms=NOW_MS)
-        for data in (batch(b"a", batch(b"forged", base_offset=1, leader_epoch=1)), batch(b"b"), batch(b"c")):
-            log.append_as_leader(data, 1, NOW_MS)
-        disk_of(log).flip_bit(log.segments[0].path, 10)
-        assert await scrub(log) == [range(2)]
-
-    simulate(run())
+async def test_a_batch_within_a_damaged_record_is_not_taken_for_one_of_the_log() -> None:
+    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", LogConfig(), now_ms=NOW_MS)
+    for data in (batch(b"a", batch(b"forged", base_offset=1, leader_epoch=1)), batch(b"b"), batch(b"c")):
+        log.append_as_leader(data, 1, NOW_MS)
+    disk_of(log).flip_bit(log.segments[0].path, 10)
+    assert await scrub(log) == [range(2)]
 
 
 def test_a_copy_that_does_not_fit_and_a_full_disk_change_nothing() -> None:
@@ -424,47 +396,38 @@ def test_compaction_waits_for_a_repair_and_then_removes_what_it_brought_back() -
     simulate(run())
 
 
-def test_compaction_and_lookups_by_time_do_not_use_a_wrong_offset() -> None:
-    async def run() -> None:
-        for uses_time in (False, True):
-            log = await compacted_log()
-            disk_of(log).flip_bit(log.segments[0].path, 7, 1)
-            for _ in range(6):
-                log.append_as_leader(batch(b"00", key=b"0"), 1, NOW_MS)
-            await log.checkpoint()
-            lookup = log.offset_for_timestamp(NOW_MS, end_offset=28) if uses_time else None
-            with pytest.raises(LogDamagedError):
-                await (lookup or log.compact(high_watermark=28, now_ms=NOW_MS))
-            assert log.is_damaged
-
-    simulate(run())
-
-
-def test_damage_before_the_start_needs_no_copy() -> None:
-    async def run() -> None:
-        log = await plain_log()
-        disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
-        log.advance_local_start(3)
-        await repair(log, copies_from(await plain_log(0)))
-        assert not log.repair.is_needed
-        assert values_of(restart(log)) == [b"%02d" % offset for offset in range(3, 14)]
-
-    simulate(run())
-
-
-def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before() -> None:
-    async def run() -> None:
-        intact, log = await plain_log(), await plain_log()
-        disk, path = disk_of(log), log.segments[1].path
-        data = disk.files()[path]
-        disk.overwrite(path, data[:SIZE] + bytes(3 * SIZE) + data[4 * SIZE :])
-        assert await scrub(log) == [range(6, 9)]
-        for replica in (log, intact):
-            replica.truncate_to(8)
+async def test_compaction_and_lookups_by_time_do_not_use_a_wrong_offset() -> None:
+    for uses_time in (False, True):
+        log = await compacted_log()
+        disk_of(log).flip_bit(log.segments[0].path, 7, 1)
+        for _ in range(6):
+            log.append_as_leader(batch(b"00", key=b"0"), 1, NOW_MS)
         await log.checkpoint()
-        log = restart(log)
-        assert log.repair.damaged_offsets() == [range(6, 8)]
-        await repair(log, copies_from(intact))
-        assert_equal(log, intact)
+        lookup = log.offset_for_timestamp(NOW_MS, end_offset=28) if uses_time else None
+        with pytest.raises(LogDamagedError):
+            await (lookup or log.compact(high_watermark=28, now_ms=NOW_MS))
+        assert log.is_damaged
 
-    simulate(run())
+
+async def test_damage_before_the_start_needs_no_copy() -> None:
+    log = await plain_log()
+    disk_of(log).flip_bit(log.segments[0].path, SIZE + 65)
+    log.advance_local_start(3)
+    await repair(log, copies_from(await plain_log(0)))
+    assert not log.repair.is_needed
+    assert values_of(restart(log)) == [b"%02d" % offset for offset in range(3, 14)]
+
+
+async def test_a_follower_truncates_within_damage_and_keeps_the_offsets_before() -> None:
+    intact, log = await plain_log(), await plain_log()
+    disk, path = disk_of(log), log.segments[1].path
+    data = disk.files()[path]
+    disk.overwrite(path, data[:SIZE] + bytes(3 * SIZE) + data[4 * SIZE :])
+    assert await scrub(log) == [range(6, 9)]
+    for replica in (log, intact):
+        replica.truncate_to(8)
+    await log.checkpoint()
+    log = restart(log)
+    assert log.repair.damaged_offsets() == [range(6, 8)]
+    await repair(log, copies_from(intact))
+    assert_equal(log, intact)

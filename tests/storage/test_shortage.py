@@ -1,6 +1,5 @@
 """The error "too many open files" does not count as a disk failure or as the death of a peer."""
 
-import asyncio
 import resource
 import socket
 from collections import deque
@@ -50,46 +49,37 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
 
 
 @pytest.mark.needs("linux")
-def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
-    async def run() -> None:
-        disk = RealDisk(tmp_path)
-        log = PartitionLog.create(disk, "t-0", SMALL)
-        log.append_as_leader(batch(b"a"), 0, NOW_MS)
-        ticket = log.begin_flush()
-        await disk.work(lambda: None)
-        with no_descriptors():
-            await disk.sync(ticket.files)
-        log.complete_flush(ticket)
-        assert log.flushed_offset == 1
-        disk.close_disk()
-
-    asyncio.run(run())
+async def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) -> None:
+    disk = RealDisk(tmp_path)
+    log = PartitionLog.create(disk, "t-0", SMALL)
+    log.append_as_leader(batch(b"a"), 0, NOW_MS)
+    ticket = log.begin_flush()
+    await disk.work(lambda: None)
+    with no_descriptors():
+        await disk.sync(ticket.files)
+    log.complete_flush(ticket)
+    assert log.flushed_offset == 1
+    disk.close_disk()
 
 
-def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> None:
-    async def run() -> None:
-        disk = RealDisk(tmp_path)
-        store = await RaftStore.open(disk, wall_ms=NOW_MS)
-        persist = Persist(1, HardState(3, 1), None, None, ())
-        with no_descriptors(), pytest.raises(TooManyFilesError):
-            await store.persist(deque([persist]))
+async def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> None:
+    disk = RealDisk(tmp_path)
+    store = await RaftStore.open(disk, wall_ms=NOW_MS)
+    persist = Persist(1, HardState(3, 1), None, None, ())
+    with no_descriptors(), pytest.raises(TooManyFilesError):
         await store.persist(deque([persist]))
-        await store.close_store()
-        disk.close_disk()
+    await store.persist(deque([persist]))
+    await store.close_store()
+    disk.close_disk()
 
-    asyncio.run(run())
 
-
-def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:
-    async def run() -> None:
-        network = GrpcPeerNetwork(1, "127.0.0.1:0", lambda: "")
-        with socket.create_server(("127.0.0.1", 0)) as alive:
-            port = alive.getsockname()[1]
-            peers = [Peer(2, f"127.0.0.1:{port}"), Peer(3, f"localhost:{port}")]
-            assert {await network.probe(each, 10) for each in peers} == {Probe.ALIVE}
-            with no_descriptors():
-                assert {await network.probe(each, 10) for each in peers} == {Probe.SILENT}
-        assert await network.probe(peers[0], 10) is Probe.DEAD
-        await network.close_network()
-
-    asyncio.run(run())
+async def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:
+    network = GrpcPeerNetwork(1, "127.0.0.1:0", lambda: "")
+    with socket.create_server(("127.0.0.1", 0)) as alive:
+        port = alive.getsockname()[1]
+        peers = [Peer(2, f"127.0.0.1:{port}"), Peer(3, f"localhost:{port}")]
+        assert {await network.probe(each, 10) for each in peers} == {Probe.ALIVE}
+        with no_descriptors():
+            assert {await network.probe(each, 10) for each in peers} == {Probe.SILENT}
+    assert await network.probe(peers[0], 10) is Probe.DEAD
+    await network.close_network()

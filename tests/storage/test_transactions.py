@@ -153,16 +153,14 @@ class Model:
 
 
 @pytest.mark.parametrize("seed", seeds(100))
-def test_readers_get_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
+@pytest.mark.virtual_time
+async def test_readers_get_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
     """X10."""
 
-    async def run() -> None:
-        model = Model(seed)
-        for _ in range(250):
-            await model.step()
-            model.check()
-
-    simulate(run())
+    model = Model(seed)
+    for _ in range(250):
+        await model.step()
+        model.check()
 
 
 @pytest.mark.parametrize("all_in_sync", [True, False])

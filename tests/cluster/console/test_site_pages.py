@@ -35,37 +35,28 @@ async def starting_node(config: NodeConfig) -> AsyncIterator[SiteClients]:
             serving.cancel()
 
 
-def test_pages_say_that_the_node_is_starting() -> None:
-    async def run() -> None:
-        async with starting_node(NodeConfig()) as clients:
-            for path in ("/", "/topics/a/messages", "/api/v1/session"):
-                answer = await clients.call(path)
-                assert (answer.status, b"The node is starting" in answer.body) == (503, True)
-            assert (await clients.call("/lab")).status == 404
-
-    asyncio.run(run())
+async def test_pages_say_that_the_node_is_starting() -> None:
+    async with starting_node(NodeConfig()) as clients:
+        for path in ("/", "/topics/a/messages", "/api/v1/session"):
+            answer = await clients.call(path)
+            assert (answer.status, b"The node is starting" in answer.body) == (503, True)
+        assert (await clients.call("/lab")).status == 404
 
 
-def test_a_disabled_console_has_no_paths() -> None:
-    async def run() -> None:
-        async with starting_node(NodeConfig(console_enable=False, lab_enable=True)) as clients:
-            for path in ("/", "/lab", "/static/app.js", "/api/v1/session", "/api/v1/openapi.json"):
-                assert (await clients.call(path)).status == 404
-            assert (await clients.call("/livez")).status == 200
-
-    asyncio.run(run())
+async def test_a_disabled_console_has_no_paths() -> None:
+    async with starting_node(NodeConfig(console_enable=False, lab_enable=True)) as clients:
+        for path in ("/", "/lab", "/static/app.js", "/api/v1/session", "/api/v1/openapi.json"):
+            assert (await clients.call(path)).status == 404
+        assert (await clients.call("/livez")).status == 200
 
 
-def test_files_are_compressed_and_not_sent_twice() -> None:
-    async def run() -> None:
-        async with starting_node(NodeConfig()) as clients:
-            first = await clients.call("/static/app.js", {"Accept-Encoding": "gzip"})
-            assert gzip.decompress(first.body) == (FOLDER / "app.js").read_bytes()
-            cached = {"If-None-Match": first.headers["etag"]}
-            assert (await clients.call("/static/app.js", cached)).status == 304
-            assert (await clients.call("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
-
-    asyncio.run(run())
+async def test_files_are_compressed_and_not_sent_twice() -> None:
+    async with starting_node(NodeConfig()) as clients:
+        first = await clients.call("/static/app.js", {"Accept-Encoding": "gzip"})
+        assert gzip.decompress(first.body) == (FOLDER / "app.js").read_bytes()
+        cached = {"If-None-Match": first.headers["etag"]}
+        assert (await clients.call("/static/app.js", cached)).status == 304
+        assert (await clients.call("/api/v1/openapi.json", cached)).body == (FOLDER / "openapi.json").read_bytes()
 
 
 def test_all_pages_together_are_smaller_than_the_limit_for_one() -> None:

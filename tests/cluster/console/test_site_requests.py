@@ -36,88 +36,67 @@ CHANGE = b'{"text": "second"}'
         ({"Origin": ALLOWED_ORIGIN}, 403),
     ],
 )
-def test_only_programs_and_the_own_pages_may_use_the_api(headers: dict[str, str], status: int) -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            read, written = await clients.call(TEXT, headers), await clients.call(TEXT, headers | JSON, "PUT", CHANGE)
-            assert (read.status, written.status) == (status, status)
-            assert (console.routes.text == "second") == (status == 200)
-            asking = await clients.call(TEXT, headers | {"Access-Control-Request-Method": "PUT"}, "OPTIONS")
-            assert not [name for name in read.headers | asking.headers if name.startswith("access-control")]
-
-    asyncio.run(run())
+async def test_only_programs_and_the_own_pages_may_use_the_api(headers: dict[str, str], status: int) -> None:
+    async with served_site() as (clients, console):
+        read, written = await clients.call(TEXT, headers), await clients.call(TEXT, headers | JSON, "PUT", CHANGE)
+        assert (read.status, written.status) == (status, status)
+        assert (console.routes.text == "second") == (status == 200)
+        asking = await clients.call(TEXT, headers | {"Access-Control-Request-Method": "PUT"}, "OPTIONS")
+        assert not [name for name in read.headers | asking.headers if name.startswith("access-control")]
 
 
-def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            assert b"must be JSON" in (await clients.call(TEXT, {"Content-Type": "text/plain"}, "PUT", CHANGE)).body
-            for method, path, most in (("PUT", TEXT, api.BODY_BYTES_MAX), ("POST", "/api/v1/session", 1 << 16)):
-                long = await clients.call(path, JSON | {"Content-Length": str(most + 1)}, method)
-                assert b"exceeds the maximum" in long.body
-            for_the_loop = json.dumps({"text": "a" * operations.NODE_BODY_BYTES_MAX}).encode()
-            assert b"exceeds the maximum" in (await clients.call(TEXT, JSON, "PUT", for_the_loop)).body
-            assert (await clients.call(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
-            monkeypatch.setattr(peer, "BODY_S", 0.01)
-            assert b"did not arrive" in (await clients.call(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
-            assert console.routes.text == "first"
-
-    asyncio.run(run())
+async def test_a_body_must_be_json_short_and_prompt(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with served_site() as (clients, console):
+        assert b"must be JSON" in (await clients.call(TEXT, {"Content-Type": "text/plain"}, "PUT", CHANGE)).body
+        for method, path, most in (("PUT", TEXT, api.BODY_BYTES_MAX), ("POST", "/api/v1/session", 1 << 16)):
+            long = await clients.call(path, JSON | {"Content-Length": str(most + 1)}, method)
+            assert b"exceeds the maximum" in long.body
+        for_the_loop = json.dumps({"text": "a" * operations.NODE_BODY_BYTES_MAX}).encode()
+        assert b"exceeds the maximum" in (await clients.call(TEXT, JSON, "PUT", for_the_loop)).body
+        assert (await clients.call(f"{TEXT}?{'a' * 2 * connection.HEAD_BYTES_MAX}")).status == 431
+        monkeypatch.setattr(peer, "BODY_S", 0.01)
+        assert b"did not arrive" in (await clients.call(TEXT, JSON | {"Content-Length": "99"}, "PUT", CHANGE)).body
+        assert console.routes.text == "first"
 
 
-def test_a_read_only_console_refuses_changes() -> None:
-    async def run() -> None:
-        async with served_site(NodeConfig(console_read_only=True)) as (clients, _):
-            assert (await clients.call(TEXT, JSON, "PUT", CHANGE)).status == 403
-            assert json.loads((await clients.call(TEXT)).body) == {"text": "first"}
-
-    asyncio.run(run())
+async def test_a_read_only_console_refuses_changes() -> None:
+    async with served_site(NodeConfig(console_read_only=True)) as (clients, _):
+        assert (await clients.call(TEXT, JSON, "PUT", CHANGE)).status == 403
+        assert json.loads((await clients.call(TEXT)).body) == {"text": "first"}
 
 
-def test_an_open_http_listener_is_no_way_around_the_login_of_grpc() -> None:
-    async def run() -> None:
-        async with served_site(NodeConfig(listener_security_protocol_map="GRPC:SASL_PLAINTEXT")) as (clients, _):
-            refused = await clients.call(TEXT)
-            assert (refused.status, b"add HTTP:SASL_SSL" in refused.body) == (403, True)
-            assert (await clients.call("/livez")).status == 200
-
-    asyncio.run(run())
+async def test_an_open_http_listener_is_no_way_around_the_login_of_grpc() -> None:
+    async with served_site(NodeConfig(listener_security_protocol_map="GRPC:SASL_PLAINTEXT")) as (clients, _):
+        refused = await clients.call(TEXT)
+        assert (refused.status, b"add HTTP:SASL_SSL" in refused.body) == (403, True)
+        assert (await clients.call("/livez")).status == 200
 
 
-def test_a_long_response_is_compressed() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            console.routes.text = "abc" * 100_000
-            answer = await clients.call(TEXT, {"Accept-Encoding": "br, gzip"})
-            assert json.loads(gzip.decompress(answer.body)) == {"text": console.routes.text}
-
-    asyncio.run(run())
+async def test_a_long_response_is_compressed() -> None:
+    async with served_site() as (clients, console):
+        console.routes.text = "abc" * 100_000
+        answer = await clients.call(TEXT, {"Accept-Encoding": "br, gzip"})
+        assert json.loads(gzip.decompress(answer.body)) == {"text": console.routes.text}
 
 
-def test_waiting_logins_do_not_keep_another_from_its_check(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        checked: asyncio.Queue[str] = asyncio.Queue(100)
+async def test_waiting_logins_do_not_keep_another_from_its_check(monkeypatch: pytest.MonkeyPatch) -> None:
+    checked: asyncio.Queue[str] = asyncio.Queue(100)
 
-        async def check_slowly(_visitor: ConsoleVisitor, user: str, _password: str) -> None:
-            checked.put_nowait(user)
-            await asyncio.Event().wait()
+    async def check_slowly(_visitor: ConsoleVisitor, user: str, _password: str) -> None:
+        checked.put_nowait(user)
+        await asyncio.Event().wait()
 
-        monkeypatch.setattr(ConsoleVisitor, "log_in_with_password", check_slowly)
-        async with served_site() as (clients, _):
-            for user in ["guesser"] * 40 + ["admin"]:
-                await clients.begin("/api/v1/session", JSON, "POST", json.dumps({"user": user}).encode())
-                assert await checked.get() == user
-
-    asyncio.run(run())
+    monkeypatch.setattr(ConsoleVisitor, "log_in_with_password", check_slowly)
+    async with served_site() as (clients, _):
+        for user in ["guesser"] * 40 + ["admin"]:
+            await clients.begin("/api/v1/session", JSON, "POST", json.dumps({"user": user}).encode())
+            assert await checked.get() == user
 
 
-def test_an_operation_ends_when_its_client_leaves() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            (await clients.begin("/api/v1/stuck")).writer.write_eof()
-            await console.routes.has_ended.wait()
-
-    asyncio.run(run())
+async def test_an_operation_ends_when_its_client_leaves() -> None:
+    async with served_site() as (clients, console):
+        (await clients.begin("/api/v1/stuck")).writer.write_eof()
+        await console.routes.has_ended.wait()
 
 
 def test_a_client_that_does_not_read_makes_room_for_a_health_check(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -11,79 +11,63 @@ from ottla.cluster.listeners.http import connection
 from tests.cluster.console.served_site import served_site
 
 
-def test_a_stream_ends_with_end_or_failure() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, _):
-            for ending, last in (("", ("end", {})), ("fail", ("failure", {"error": "broken", "status": 400}))):
-                stream = await clients.begin(f"/api/v1/events?text={ending}")
-                assert [await stream.next_event(), await stream.next_event()] == [("", {"text": "one"}), last]
-                assert isinstance(await stream.next_part(), h11.EndOfMessage)
-
-    asyncio.run(run())
+async def test_a_stream_ends_with_end_or_failure() -> None:
+    async with served_site() as (clients, _):
+        for ending, last in (("", ("end", {})), ("fail", ("failure", {"error": "broken", "status": 400}))):
+            stream = await clients.begin(f"/api/v1/events?text={ending}")
+            assert [await stream.next_event(), await stream.next_event()] == [("", {"text": "one"}), last]
+            assert isinstance(await stream.next_part(), h11.EndOfMessage)
 
 
-def test_a_compressed_stream_can_be_read_before_it_ends() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, _):
-            stream = await clients.begin("/api/v1/events?text=wait", {"Accept-Encoding": "gzip"})
-            assert (b"content-encoding", b"gzip") in (await stream.next_part()).headers
-            reader, text = zlib.decompressobj(31), b""
-            while b'data: {"text":"one"}\n\n' not in text:
-                text += reader.decompress((await stream.next_part()).data)
-
-    asyncio.run(run())
+async def test_a_compressed_stream_can_be_read_before_it_ends() -> None:
+    async with served_site() as (clients, _):
+        stream = await clients.begin("/api/v1/events?text=wait", {"Accept-Encoding": "gzip"})
+        assert (b"content-encoding", b"gzip") in (await stream.next_part()).headers
+        reader, text = zlib.decompressobj(31), b""
+        while b'data: {"text":"one"}\n\n' not in text:
+            text += reader.decompress((await stream.next_part()).data)
 
 
-def test_an_incomplete_download_does_not_look_complete() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, _):
-            whole = await clients.call("/api/v1/file")
-            assert (whole.body, whole.headers["content-disposition"]) == (b"one", 'attachment; filename="a___b.txt"')
-            assert (await clients.call("/api/v1/file?text=refuse")).status == 400
-            with pytest.raises(h11.RemoteProtocolError):
-                await clients.call("/api/v1/file?text=fail")
-
-    asyncio.run(run())
+async def test_an_incomplete_download_does_not_look_complete() -> None:
+    async with served_site() as (clients, _):
+        whole = await clients.call("/api/v1/file")
+        assert (whole.body, whole.headers["content-disposition"]) == (b"one", 'attachment; filename="a___b.txt"')
+        assert (await clients.call("/api/v1/file?text=refuse")).status == 400
+        with pytest.raises(h11.RemoteProtocolError):
+            await clients.call("/api/v1/file?text=fail")
 
 
 @pytest.mark.parametrize("path", ["/file", "/events"])
-def test_a_stream_ends_when_its_client_leaves_or_does_not_read(path: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            leaving = await clients.begin(f"/api/v1{path}?text=wait")
-            await leaving.next_part()
-            leaving.writer.close()
-            await console.routes.has_ended.wait()
-            console.routes.has_ended.clear()
-            monkeypatch.setattr(connection, "ANSWER_S", 0.05)
-            await clients.begin(f"/api/v1{path}?text=flood")
-            await console.routes.has_ended.wait()
-
-    asyncio.run(run())
-
-
-def test_streams_end_when_the_node_stops() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, console):
-            stream = await clients.begin("/api/v1/live")
-            assert (await stream.next_event(skip_ticks=False))[0] == "tick"
-            await console.calls.end_open_calls()
-            name, failure = await stream.next_event()
-            assert (name, failure["status"]) == ("failure", 503)
-            assert (await clients.call("/api/v1/text")).status == 503
-
-    asyncio.run(run())
+async def test_a_stream_ends_when_its_client_leaves_or_does_not_read(
+    path: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with served_site() as (clients, console):
+        leaving = await clients.begin(f"/api/v1{path}?text=wait")
+        await leaving.next_part()
+        leaving.writer.close()
+        await console.routes.has_ended.wait()
+        console.routes.has_ended.clear()
+        monkeypatch.setattr(connection, "ANSWER_S", 0.05)
+        await clients.begin(f"/api/v1{path}?text=flood")
+        await console.routes.has_ended.wait()
 
 
-def test_a_client_gets_a_limited_number_of_streams() -> None:
-    async def run() -> None:
-        async with served_site() as (clients, _):
-            for _ in range(api.STREAMS_PER_CLIENT_MAX):
-                assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 200
-            assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 429
-            assert (await clients.call("/api/v1/text")).status == 200
+async def test_streams_end_when_the_node_stops() -> None:
+    async with served_site() as (clients, console):
+        stream = await clients.begin("/api/v1/live")
+        assert (await stream.next_event(skip_ticks=False))[0] == "tick"
+        await console.calls.end_open_calls()
+        name, failure = await stream.next_event()
+        assert (name, failure["status"]) == ("failure", 503)
+        assert (await clients.call("/api/v1/text")).status == 503
 
-    asyncio.run(run())
+
+async def test_a_client_gets_a_limited_number_of_streams() -> None:
+    async with served_site() as (clients, _):
+        for _ in range(api.STREAMS_PER_CLIENT_MAX):
+            assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 200
+        assert (await (await clients.begin("/api/v1/live")).next_part()).status_code == 429
+        assert (await clients.call("/api/v1/text")).status == 200
 
 
 def test_live_sends_only_changes_and_a_stuck_path_delays_no_other(monkeypatch: pytest.MonkeyPatch) -> None:

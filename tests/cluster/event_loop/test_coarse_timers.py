@@ -3,8 +3,12 @@
 import asyncio
 from collections import Counter
 
+import pytest
+
 from ottla.cluster.event_loop.coarse_timers import AT_A_TICK, TICK_S, CoarseTimers
 from ottla.lab.loop import simulate
+
+pytestmark = pytest.mark.virtual_time
 
 
 class Sleeper:
@@ -18,47 +22,38 @@ class Sleeper:
         self._ended.append((asyncio.get_running_loop().time(), self))
 
 
-def test_no_timer_fires_early_or_much_too_late() -> None:
-    async def run() -> None:
-        now_s, ended = asyncio.get_running_loop().time, list[tuple[float, Sleeper]]()
-        timetable = CoarseTimers()
-        for number in range(500):
-            wait_s = (number * 7919 % 500) / 1000
-            timetable.add(Sleeper(ended, now_s() + wait_s), now_s(), wait_s)
-            if number % 10 == 0:
-                await asyncio.sleep(0.0013)
-        await asyncio.sleep(1)
-        assert len(ended) == 500
-        assert all(0 <= when - each.until_s <= 1.1 * TICK_S for when, each in ended)
-
-    simulate(run())
+async def test_no_timer_fires_early_or_much_too_late() -> None:
+    now_s, ended = asyncio.get_running_loop().time, list[tuple[float, Sleeper]]()
+    timetable = CoarseTimers()
+    for number in range(500):
+        wait_s = (number * 7919 % 500) / 1000
+        timetable.add(Sleeper(ended, now_s() + wait_s), now_s(), wait_s)
+        if number % 10 == 0:
+            await asyncio.sleep(0.0013)
+    await asyncio.sleep(1)
+    assert len(ended) == 500
+    assert all(0 <= when - each.until_s <= 1.1 * TICK_S for when, each in ended)
 
 
-def test_timers_that_are_due_together_fire_in_batches() -> None:
+async def test_timers_that_are_due_together_fire_in_batches() -> None:
     """Thousands of timers that fired at once used to delay the quorum's heartbeats."""
 
-    async def run() -> None:
-        ended: list[tuple[float, Sleeper]] = []
-        timetable = CoarseTimers()
-        for _ in range(10 * AT_A_TICK + 1):
-            timetable.add(Sleeper(ended), asyncio.get_running_loop().time(), 0.5)
-        await asyncio.sleep(1)
-        at_once = Counter(when for when, _ in ended)
-        assert sorted(at_once.values()) == [1, *[AT_A_TICK] * 10]
-
-    simulate(run())
+    ended: list[tuple[float, Sleeper]] = []
+    timetable = CoarseTimers()
+    for _ in range(10 * AT_A_TICK + 1):
+        timetable.add(Sleeper(ended), asyncio.get_running_loop().time(), 0.5)
+    await asyncio.sleep(1)
+    at_once = Counter(when for when, _ in ended)
+    assert sorted(at_once.values()) == [1, *[AT_A_TICK] * 10]
 
 
-def test_a_removed_timer_does_not_fire() -> None:
-    async def run() -> None:
-        ended: list[tuple[float, Sleeper]] = []
-        timetable, stays, goes = CoarseTimers(), Sleeper(ended), Sleeper(ended)
-        timetable.add(stays, 0.0, 0.1)
-        del timetable.add(goes, 0.0, 0.1)[goes]
-        await asyncio.sleep(1)
-        assert [each for _, each in ended] == [stays]
-
-    simulate(run())
+async def test_a_removed_timer_does_not_fire() -> None:
+    ended: list[tuple[float, Sleeper]] = []
+    timetable, stays, goes = CoarseTimers(), Sleeper(ended), Sleeper(ended)
+    timetable.add(stays, 0.0, 0.1)
+    del timetable.add(goes, 0.0, 0.1)[goes]
+    await asyncio.sleep(1)
+    assert [each for _, each in ended] == [stays]
 
 
 def test_a_failing_timer_does_not_delay_others() -> None:

@@ -3,6 +3,8 @@
 import asyncio
 from collections import Counter
 
+import pytest
+
 from ottla.cluster.event_loop.round_limiter import A_ROUND, RoundLimiter
 from ottla.lab.loop import simulate
 
@@ -28,17 +30,15 @@ def test_few_tasks_start_per_round_in_arrival_order() -> None:
     assert max(Counter(when for when, _ in began).values()) <= A_ROUND
 
 
-def test_an_uncontended_task_starts_at_once() -> None:
-    async def run() -> None:
-        turns, began = RoundLimiter(), 0
+@pytest.mark.virtual_time
+async def test_an_uncontended_task_starts_at_once() -> None:
+    turns, began = RoundLimiter(), 0
 
-        def begin() -> None:
-            nonlocal began
-            began += 1
+    def begin() -> None:
+        nonlocal began
+        began += 1
 
-        for number in range(3 * A_ROUND):
-            turns.call(begin)
-            assert began == number + 1
-            await asyncio.sleep(0)
-
-    simulate(run())
+    for number in range(3 * A_ROUND):
+        turns.call(begin)
+        assert began == number + 1
+        await asyncio.sleep(0)

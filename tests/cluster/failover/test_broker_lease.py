@@ -291,35 +291,31 @@ def test_shutdown_does_not_wait_without_a_controller() -> None:
 
 
 @pytest.mark.parametrize("error", [InconsistentClusterIdError, UnsupportedMetadataLevelError])
-def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
+@pytest.mark.virtual_time
+async def test_a_fatal_error_stops_the_broker(error: type[OttlaError]) -> None:
     """I9: retrying forever would hide the error from the operator."""
 
-    async def running() -> None:
-        controller = Controller()
-        controller.refusal = error("no")
-        with pytest.raises(error):
-            async with asyncio.timeout(10.0):
-                await made(controller).run_lease_renewals()
-
-    simulate(running())
+    controller = Controller()
+    controller.refusal = error("no")
+    with pytest.raises(error):
+        async with asyncio.timeout(10.0):
+            await made(controller).run_lease_renewals()
 
 
-def test_other_errors_are_retried() -> None:
+@pytest.mark.virtual_time
+async def test_other_errors_are_retried() -> None:
     """The previous incarnation of this broker may not have been fenced yet."""
 
-    async def running() -> None:
-        controller = Controller()
-        controller.refusal = DuplicateBrokerRegistrationError("it lives")
-        lease = made(controller)
-        task = asyncio.get_running_loop().create_task(lease.run_lease_renewals())
-        await asyncio.sleep(1.0)
-        assert not lease.registered.is_set()
-        controller.refusal = None
-        await until(lease.registered.is_set, 1.0, "the registration")
-        task.cancel()
-        await asyncio.wait([task])
-
-    simulate(running())
+    controller = Controller()
+    controller.refusal = DuplicateBrokerRegistrationError("it lives")
+    lease = made(controller)
+    task = asyncio.get_running_loop().create_task(lease.run_lease_renewals())
+    await asyncio.sleep(1.0)
+    assert not lease.registered.is_set()
+    controller.refusal = None
+    await until(lease.registered.is_set, 1.0, "the registration")
+    task.cancel()
+    await asyncio.wait([task])
 
 
 def test_a_deposed_controller_shortens_its_own_broker_lease() -> None:

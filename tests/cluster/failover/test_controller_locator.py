@@ -8,7 +8,6 @@ from ottla.cluster.failover.controller_client import ControllerUnavailableError
 from ottla.cluster.failover.controller_locator import no_leader
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.kraft.metadata.requests import DeleteTopics
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from tests.support.callers import ANYBODY
 
@@ -36,20 +35,18 @@ def test_a_voter_that_lost_its_log_does_not_count() -> None:
     assert "recover" not in no_leader(3, {1, 2, 3}, {1}, {2})
 
 
-def test_a_change_without_a_majority_says_what_is_missing() -> None:
-    async def run() -> None:
-        cluster = SimCluster(1, 3)
-        await cluster.found()
-        await until(lambda: any(broker.controller.active for broker in cluster.brokers()), 10, "a controller")
-        for node in cluster.nodes[1:]:
-            await node.kill()
-        left = cluster.node(1).broker
-        assert left is not None
-        await asyncio.sleep(5)
-        with pytest.raises(ControllerUnavailableError, match="nodes 2 and 3 do not answer"):
-            await left.admin.change(ANYBODY, DeleteTopics(names=("t",)), 1.0)
-        with pytest.raises(PeerGoneError, match="nodes 2 and 3 do not answer"):
-            await left.quorum.remove(2)
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_change_without_a_majority_says_what_is_missing() -> None:
+    cluster = SimCluster(1, 3)
+    await cluster.found()
+    await until(lambda: any(broker.controller.active for broker in cluster.brokers()), 10, "a controller")
+    for node in cluster.nodes[1:]:
+        await node.kill()
+    left = cluster.node(1).broker
+    assert left is not None
+    await asyncio.sleep(5)
+    with pytest.raises(ControllerUnavailableError, match="nodes 2 and 3 do not answer"):
+        await left.admin.change(ANYBODY, DeleteTopics(names=("t",)), 1.0)
+    with pytest.raises(PeerGoneError, match="nodes 2 and 3 do not answer"):
+        await left.quorum.remove(2)
+    await cluster.stop()

@@ -3,9 +3,12 @@
 import asyncio
 from contextlib import ExitStack
 
+import pytest
+
 from ottla.cluster.groups.member_watches import CALM_MAX_WAIT_S, MemberWatches
-from ottla.lab.loop import simulate
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
+
+pytestmark = pytest.mark.virtual_time
 
 
 class Calls:
@@ -43,69 +46,57 @@ class Calls:
         return found
 
 
-def test_members_are_notified_of_revocations_and_free_partitions() -> None:
-    async def work() -> None:
-        calls = Calls()
-        harness = calls.harness
-        harness.join("m1")
-        harness.join("m2")
-        calls.watch_member("m1")
-        calls.watch_member("m2")
-        assert await calls.called() == {"m1"}, "m2 cannot do anything yet"
-        answer = harness.beat("m1", 1, all_of(t=2))
-        calls.members.heartbeat_answered(harness.coordinator, G, "m1")
-        harness.beat("m1", answer.member_epoch, parts(("t", 0)))
-        calls.changed()
-        assert await calls.called() == {"m2"}
-
-    simulate(work())
+async def test_members_are_notified_of_revocations_and_free_partitions() -> None:
+    calls = Calls()
+    harness = calls.harness
+    harness.join("m1")
+    harness.join("m2")
+    calls.watch_member("m1")
+    calls.watch_member("m2")
+    assert await calls.called() == {"m1"}, "m2 cannot do anything yet"
+    answer = harness.beat("m1", 1, all_of(t=2))
+    calls.members.heartbeat_answered(harness.coordinator, G, "m1")
+    harness.beat("m1", answer.member_epoch, parts(("t", 0)))
+    calls.changed()
+    assert await calls.called() == {"m2"}
 
 
-def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
-    async def work() -> None:
-        calls = Calls()
-        calls.harness.join("m1")
-        calls.harness.join("m2")
-        calls.watch_member("m1")
-        assert await calls.called() == {"m1"}
-        calls.changed()
-        await asyncio.sleep(0)
-        await asyncio.sleep(0)
-        assert not calls.called_now()
-        # The coordinator processed the member's heartbeat before the change.
-        calls.members.heartbeat_answered(calls.harness.coordinator, G, "m1")
-        assert await calls.called() == {"m1"}
-
-    simulate(work())
+async def test_a_member_is_notified_once_until_its_next_heartbeat() -> None:
+    calls = Calls()
+    calls.harness.join("m1")
+    calls.harness.join("m2")
+    calls.watch_member("m1")
+    assert await calls.called() == {"m1"}
+    calls.changed()
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
+    assert not calls.called_now()
+    # The coordinator processed the member's heartbeat before the change.
+    calls.members.heartbeat_answered(calls.harness.coordinator, G, "m1")
+    assert await calls.called() == {"m1"}
 
 
-def test_members_that_start_together_are_waited_for() -> None:
+async def test_members_that_start_together_are_waited_for() -> None:
     """Otherwise each new member would move partitions that the next one moves again."""
 
-    async def work() -> None:
-        calls = Calls()
-        calls.harness.join("m0")
-        calls.watch_member("m0")
-        loop = asyncio.get_running_loop()
-        began_s = loop.time()
-        number = 0
-        while not calls.called_now():
-            number += 1
-            calls.harness.join(f"m{number}")
-            calls.changed()
-            await asyncio.sleep(0.01)
-        assert loop.time() - began_s >= CALM_MAX_WAIT_S, "they still come"
-        assert number > 2
-
-    simulate(work())
+    calls = Calls()
+    calls.harness.join("m0")
+    calls.watch_member("m0")
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+    number = 0
+    while not calls.called_now():
+        number += 1
+        calls.harness.join(f"m{number}")
+        calls.changed()
+        await asyncio.sleep(0.01)
+    assert loop.time() - began_s >= CALM_MAX_WAIT_S, "they still come"
+    assert number > 2
 
 
-def test_notifications_of_departed_members_are_dropped() -> None:
-    async def work() -> None:
-        calls = Calls()
-        calls.harness.join("m1")
-        with calls.members.watching(calls.harness.coordinator, G, "m1"):
-            assert calls.members._groups
-        assert not calls.members._groups
-
-    simulate(work())
+async def test_notifications_of_departed_members_are_dropped() -> None:
+    calls = Calls()
+    calls.harness.join("m1")
+    with calls.members.watching(calls.harness.coordinator, G, "m1"):
+        assert calls.members._groups
+    assert not calls.members._groups

@@ -52,20 +52,18 @@ class _Host:
         return response.status, b"".join(response.body).decode()
 
 
-def test_a_host_is_ready_while_all_nodes_are_and_stays_started() -> None:
-    async def run() -> None:
-        host = _Host()
-        assert [(await host.get(path))[0] for path in ("/readyz", "/startupz")] == [200, 200]
-        host.nodes[102].health |= {"ready": False, "reason": "orders-0 is lost", "warning": "full"}
-        del host.nodes[103]
-        assert [(await host.get(path))[0] for path in ("/readyz", "/startupz")] == [503, 200]
-        page = json.loads((await host.get("/readyz"))[1])
-        assert page["reason"] == "node 102: orders-0 is lost; node 103: it does not answer"
-        assert (page["nodes"], page["warning"]) == ({"1": True, "102": False, "103": False}, "full")
-        del host.nodes[1].health["reason"]
-        assert "orders" not in (await host.get("/readyz"))[1]
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_host_is_ready_while_all_nodes_are_and_stays_started() -> None:
+    host = _Host()
+    assert [(await host.get(path))[0] for path in ("/readyz", "/startupz")] == [200, 200]
+    host.nodes[102].health |= {"ready": False, "reason": "orders-0 is lost", "warning": "full"}
+    del host.nodes[103]
+    assert [(await host.get(path))[0] for path in ("/readyz", "/startupz")] == [503, 200]
+    page = json.loads((await host.get("/readyz"))[1])
+    assert page["reason"] == "node 102: orders-0 is lost; node 103: it does not answer"
+    assert (page["nodes"], page["warning"]) == ({"1": True, "102": False, "103": False}, "full")
+    del host.nodes[1].health["reason"]
+    assert "orders" not in (await host.get("/readyz"))[1]
 
 
 @pytest.mark.parametrize("accept", [PLAIN, OPENMETRICS])

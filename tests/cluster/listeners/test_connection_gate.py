@@ -21,7 +21,6 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.client_quotas import CONNECTION_CREATION_RATE, IP, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
-from ottla.lab.loop import simulate
 from tests.cluster.security.tls.test_tls_listeners import HOST, LOOPS, framed, kafka, secured, until
 from tests.support.certificates import client_context, new_certificates
 from tests.support.timeouts import LIMIT_S
@@ -79,25 +78,23 @@ class FakeSocket(asyncio.Protocol):
         self.state = "closed"
 
 
-def test_a_flood_of_one_address_gets_the_listeners_rate_and_keeps_nobody_out() -> None:
-    async def run() -> None:
-        gate = NodeSecurity(load(None, {}, ["max.connection.creation.rate=20"])).listeners["KAFKA"].gate
-        flood, others = list[FakeSocket](), list[FakeSocket]()
-        for _ in range(10):
-            flood += [FakeSocket(gate, "10.0.0.1") for _ in range(1000)]
-            others.append(FakeSocket(gate, "10.0.0.2"))
-            assert sum(each.state == "waits" for each in flood + others) == connection_gate.WAITING_MAX
-            await asyncio.sleep(0.2)
-            assert others[-1].state == "admitted"
-        await asyncio.sleep(2 * connection_gate.WAIT_S)
-        states = [each.state for each in flood + others]
-        assert "waits" not in states
-        assert 20 * (BURST + 2) <= states.count("admitted") <= 20 * (BURST + 3)
-        last = [FakeSocket(gate, "10.0.0.1") for _ in range(100)][-1]
-        gate.abort_waiting()
-        assert last.state == "closed"
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_flood_of_one_address_gets_the_listeners_rate_and_keeps_nobody_out() -> None:
+    gate = NodeSecurity(load(None, {}, ["max.connection.creation.rate=20"])).listeners["KAFKA"].gate
+    flood, others = list[FakeSocket](), list[FakeSocket]()
+    for _ in range(10):
+        flood += [FakeSocket(gate, "10.0.0.1") for _ in range(1000)]
+        others.append(FakeSocket(gate, "10.0.0.2"))
+        assert sum(each.state == "waits" for each in flood + others) == connection_gate.WAITING_MAX
+        await asyncio.sleep(0.2)
+        assert others[-1].state == "admitted"
+    await asyncio.sleep(2 * connection_gate.WAIT_S)
+    states = [each.state for each in flood + others]
+    assert "waits" not in states
+    assert 20 * (BURST + 2) <= states.count("admitted") <= 20 * (BURST + 3)
+    last = [FakeSocket(gate, "10.0.0.1") for _ in range(100)][-1]
+    gate.abort_waiting()
+    assert last.state == "closed"
 
 
 @asynccontextmanager

@@ -201,96 +201,87 @@ def test_a_client_that_waits_holds_up_no_other_and_is_not_taken_for_idle() -> No
     asyncio.run(with_listener(use, KafkaLimits(idle_ms=50), limits_of_clients=quotas))
 
 
-def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
-    async def run() -> None:
-        released = asyncio.Event()
+async def test_a_slow_request_holds_back_its_connection_and_no_other() -> None:
+    released = asyncio.Event()
 
-        async def slow(_client: Client, request: HeartbeatRequest) -> HeartbeatResponse:
-            if request.group_id == "slow":
-                await released.wait()
-            return HeartbeatResponse()
+    async def slow(_client: Client, request: HeartbeatRequest) -> HeartbeatResponse:
+        if request.group_id == "slow":
+            await released.wait()
+        return HeartbeatResponse()
 
-        async def use(listener: KafkaListener) -> None:
-            async with connected(listener) as (reader, writer), connected(listener) as (other, speaks):
-                writer.write(heartbeat(1, "slow") + produce(2) + heartbeat(3))
-                speaks.write(heartbeat(9))
-                assert [number for number, _ in await answers(other, 1)] == [9]
-                released.set()
-                assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer), connected(listener) as (other, speaks):
+            writer.write(heartbeat(1, "slow") + produce(2) + heartbeat(3))
+            speaks.write(heartbeat(9))
+            assert [number for number, _ in await answers(other, 1)] == [9]
+            released.set()
+            assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
 
-        await with_listener(use, answer=slow)
-
-    asyncio.run(run())
+    await with_listener(use, answer=slow)
 
 
-def test_a_leave_does_not_wait_behind_a_pending_join() -> None:
+async def test_a_leave_does_not_wait_behind_a_pending_join() -> None:
     """librdkafka does this when it closes. Other requests do wait behind a pending one."""
 
-    async def run() -> None:
-        waits, left = asyncio.Event(), asyncio.Event()
-        begun: list[str] = []
+    waits, left = asyncio.Event(), asyncio.Event()
+    begun: list[str] = []
 
-        async def join(_client: Client, _request: JoinGroupRequest) -> JoinGroupResponse:
-            begun.append("join")
-            waits.set()
-            await left.wait()
-            return JoinGroupResponse(protocol_name="")
+    async def join(_client: Client, _request: JoinGroupRequest) -> JoinGroupResponse:
+        begun.append("join")
+        waits.set()
+        await left.wait()
+        return JoinGroupResponse(protocol_name="")
 
-        async def leave(_client: Client, _request: LeaveGroupRequest) -> LeaveGroupResponse:
-            begun.append("leave")
+    async def leave(_client: Client, _request: LeaveGroupRequest) -> LeaveGroupResponse:
+        begun.append("leave")
+        left.set()
+        return LeaveGroupResponse()
+
+    async def beat(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
+        begun.append("heartbeat")
+        return HeartbeatResponse()
+
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
+            joining = framed(11, 4, 1, bytes(encode(JoinGroupRequest(), 4, False)), flexible=False)
+            leaving = framed(13, 2, 2, bytes(encode(LeaveGroupRequest(), 2, False)), flexible=False)
+            writer.write(joining + leaving + heartbeat(3))
+            assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
+            begun.clear()
+            left.clear()
+            waits.clear()
+            writer.write(joining + heartbeat(2) + leaving)
+            await waits.wait()
             left.set()
-            return LeaveGroupResponse()
+            await answers(reader, 3)
+        assert begun == ["join", "heartbeat", "leave"]
 
-        async def beat(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
-            begun.append("heartbeat")
-            return HeartbeatResponse()
+    others = [api(JoinGroupRequest, join), api(LeaveGroupRequest, leave)]
+    await with_listener(use, answer=beat, others=others)
 
-        async def use(listener: KafkaListener) -> None:
+
+async def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
+    told: list[Connection] = []
+    broken = asyncio.Event()
+
+    def connection_lost(connection: Connection) -> None:
+        assert connection.gone
+        told.append(connection)
+        broken.set()
+
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (stays, speaks):
             async with connected(listener) as (reader, writer):
-                joining = framed(11, 4, 1, bytes(encode(JoinGroupRequest(), 4, False)), flexible=False)
-                leaving = framed(13, 2, 2, bytes(encode(LeaveGroupRequest(), 2, False)), flexible=False)
-                writer.write(joining + leaving + heartbeat(3))
-                assert [number for number, _ in await answers(reader, 3)] == [1, 2, 3]
-                begun.clear()
-                left.clear()
-                waits.clear()
-                writer.write(joining + heartbeat(2) + leaving)
-                await waits.wait()
-                left.set()
-                await answers(reader, 3)
-            assert begun == ["join", "heartbeat", "leave"]
+                writer.write(heartbeat(1))
+                await answers(reader, 1)
+            await broken.wait()
+            speaks.write(heartbeat(1))
+            await answers(stays, 1)
+            listener.close_listener()
+            assert await stays.read() == b""
+        assert len(told) == 1
 
-        others = [api(JoinGroupRequest, join), api(LeaveGroupRequest, leave)]
-        await with_listener(use, answer=beat, others=others)
-
-    asyncio.run(run())
-
-
-def test_a_broken_connection_is_reported_unless_the_listener_closes() -> None:
-    async def run() -> None:
-        told: list[Connection] = []
-        broken = asyncio.Event()
-
-        def connection_lost(connection: Connection) -> None:
-            assert connection.gone
-            told.append(connection)
-            broken.set()
-
-        async def use(listener: KafkaListener) -> None:
-            async with connected(listener) as (stays, speaks):
-                async with connected(listener) as (reader, writer):
-                    writer.write(heartbeat(1))
-                    await answers(reader, 1)
-                await broken.wait()
-                speaks.write(heartbeat(1))
-                await answers(stays, 1)
-                listener.close_listener()
-                assert await stays.read() == b""
-            assert len(told) == 1
-
-        await with_listener(use, connection_lost=connection_lost)
-
-    asyncio.run(run())
+    await with_listener(use, connection_lost=connection_lost)
 
 
 @pytest.mark.parametrize(
@@ -371,51 +362,45 @@ def test_acks_0_is_not_answered_and_an_error_of_it_ends_the_connection() -> None
     asyncio.run(with_listener(use))
 
 
-def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
-    async def run() -> None:
-        arrived, released = asyncio.Event(), asyncio.Event()
+async def test_an_idle_connection_is_closed_and_a_waiting_one_is_not() -> None:
+    arrived, released = asyncio.Event(), asyncio.Event()
 
-        async def slow(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
-            arrived.set()
-            await released.wait()
-            return HeartbeatResponse()
+    async def slow(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
+        arrived.set()
+        await released.wait()
+        return HeartbeatResponse()
 
-        async def use(listener: KafkaListener) -> None:
-            clock = stop_clock(listener)
-            async with connected(listener) as (idle, _), connected(listener) as (waiting, writer):
-                writer.write(heartbeat(1))
-                await arrived.wait()
-                clock.return_value += 1
-                assert await idle.read() == b""
-                released.set()
-                assert [number for number, _ in await answers(waiting, 1)] == [1]
+    async def use(listener: KafkaListener) -> None:
+        clock = stop_clock(listener)
+        async with connected(listener) as (idle, _), connected(listener) as (waiting, writer):
+            writer.write(heartbeat(1))
+            await arrived.wait()
+            clock.return_value += 1
+            assert await idle.read() == b""
+            released.set()
+            assert [number for number, _ in await answers(waiting, 1)] == [1]
 
-        await with_listener(use, KafkaLimits(idle_ms=200), slow)
-
-    asyncio.run(run())
+    await with_listener(use, KafkaLimits(idle_ms=200), slow)
 
 
-def test_a_listener_that_closes_waits_for_no_answer() -> None:
+async def test_a_listener_that_closes_waits_for_no_answer() -> None:
     """A request may wait a minute for a controller, but a stopping node does not wait for that request."""
 
-    async def run() -> None:
-        begun = asyncio.Event()
+    begun = asyncio.Event()
 
-        async def forever(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
-            begun.set()
-            await asyncio.get_running_loop().create_future()
-            raise AssertionError
+    async def forever(_client: Client, _request: HeartbeatRequest) -> HeartbeatResponse:
+        begun.set()
+        await asyncio.get_running_loop().create_future()
+        raise AssertionError
 
-        async def use(listener: KafkaListener) -> None:
-            async with connected(listener) as (reader, writer):
-                writer.write(heartbeat(1))
-                await begun.wait()
-                listener.close_listener()
-                assert await reader.read() == b""
+    async def use(listener: KafkaListener) -> None:
+        async with connected(listener) as (reader, writer):
+            writer.write(heartbeat(1))
+            await begun.wait()
+            listener.close_listener()
+            assert await reader.read() == b""
 
-        await with_listener(use, answer=forever)
-
-    asyncio.run(run())
+    await with_listener(use, answer=forever)
 
 
 def hello(correlation_id: int, name: str, version: str) -> bytes:

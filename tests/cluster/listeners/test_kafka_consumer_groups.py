@@ -20,7 +20,6 @@ from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.groups import GroupService
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
-from ottla.lab.loop import simulate
 from ottla.wire.messages.consumer_group_describe import ConsumerGroupDescribeRequest
 from ottla.wire.messages.describe_groups import DescribeGroupsRequest
 from ottla.wire.messages.heartbeat import HeartbeatRequest
@@ -32,6 +31,8 @@ from ottla.wire.messages.sync_group import SyncGroupRequest
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, assigned, first_heartbeat, heartbeat, topic_id
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+
+pytestmark = pytest.mark.virtual_time
 
 IMAGE_OFFSET = 42
 
@@ -105,73 +106,58 @@ class ListenerUnderTest:
         return self.harness.answers[pending_reply]
 
 
-def test_a_member_is_answered_and_a_refusal_has_its_code_and_its_reason() -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        joined = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
-        assert (joined.error_code, joined.member_epoch) == (ErrorCode.NONE, 1)
-        assert assigned(joined) == all_of(t=3)
-        fenced = await listener.groups.consumer_heartbeat(client(1), heartbeat("m1", 9, NOTHING))
-        assert fenced.error_code == ErrorCode.FENCED_MEMBER_EPOCH
-        assert fenced.error_message is not None
-        assert "epoch 1" in fenced.error_message
-
-    simulate(run())
+async def test_a_member_is_answered_and_a_refusal_has_its_code_and_its_reason() -> None:
+    listener = ListenerUnderTest()
+    joined = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
+    assert (joined.error_code, joined.member_epoch) == (ErrorCode.NONE, 1)
+    assert assigned(joined) == all_of(t=3)
+    fenced = await listener.groups.consumer_heartbeat(client(1), heartbeat("m1", 9, NOTHING))
+    assert fenced.error_code == ErrorCode.FENCED_MEMBER_EPOCH
+    assert fenced.error_message is not None
+    assert "epoch 1" in fenced.error_message
 
 
 @pytest.mark.parametrize(("version", "code"), [(0, ErrorCode.NONE), (1, ErrorCode.INVALID_REQUEST)])
-def test_from_version_1_on_members_bring_their_ids(version: int, code: ErrorCode) -> None:
-    async def run() -> None:
-        answer = await ListenerUnderTest().groups.consumer_heartbeat(client(version), first_heartbeat(""))
-        assert answer.error_code == code
-
-    simulate(run())
+async def test_from_version_1_on_members_bring_their_ids(version: int, code: ErrorCode) -> None:
+    answer = await ListenerUnderTest().groups.consumer_heartbeat(client(version), first_heartbeat(""))
+    assert answer.error_code == code
 
 
-def test_a_group_is_described_as_it_is() -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.harness.join("m1", instance_id="one", rack_id="r", subscribed_topic_regex="t.*")
-        request = ConsumerGroupDescribeRequest(group_ids=(G, "nobody"), include_authorized_operations=True)
-        found, missing = (await listener.describe.answer(client(1), request)).groups
-        assert (found.group_state, found.group_epoch, found.assignor_name) == ("Stable", 1, "uniform")
-        assert found.authorized_operations > 0
-        (member,) = found.members
-        assert (member.member_id, member.instance_id, member.rack_id) == ("m1", "one", "r")
-        assert (member.member_epoch, member.member_type) == (1, 1)
-        assert member.subscribed_topic_regex == "t.*"
-        (topic,) = member.assignment.topic_partitions
-        assert (topic.topic_name, topic.topic_id, topic.partitions) == ("t", topic_id("t"), (0, 1, 2))
-        assert member.target_assignment.topic_partitions == (topic,)
-        assert missing.error_code == ErrorCode.GROUP_ID_NOT_FOUND
-
-    simulate(run())
+async def test_a_group_is_described_as_it_is() -> None:
+    listener = ListenerUnderTest()
+    listener.harness.join("m1", instance_id="one", rack_id="r", subscribed_topic_regex="t.*")
+    request = ConsumerGroupDescribeRequest(group_ids=(G, "nobody"), include_authorized_operations=True)
+    found, missing = (await listener.describe.answer(client(1), request)).groups
+    assert (found.group_state, found.group_epoch, found.assignor_name) == ("Stable", 1, "uniform")
+    assert found.authorized_operations > 0
+    (member,) = found.members
+    assert (member.member_id, member.instance_id, member.rack_id) == ("m1", "one", "r")
+    assert (member.member_epoch, member.member_type) == (1, 1)
+    assert member.subscribed_topic_regex == "t.*"
+    (topic,) = member.assignment.topic_partitions
+    assert (topic.topic_name, topic.topic_id, topic.partitions) == ("t", topic_id("t"), (0, 1, 2))
+    assert member.target_assignment.topic_partitions == (topic,)
+    assert missing.error_code == ErrorCode.GROUP_ID_NOT_FOUND
 
 
-def test_a_deleted_topic_is_omitted_from_a_description() -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.harness.join("m1")
-        listener.harness.set_topics(other=1)
-        request = ConsumerGroupDescribeRequest(group_ids=(G,))
-        (found,) = (await listener.describe.answer(client(1), request)).groups
-        assert found.members[0].assignment.topic_partitions == ()
-
-    simulate(run())
+async def test_a_deleted_topic_is_omitted_from_a_description() -> None:
+    listener = ListenerUnderTest()
+    listener.harness.join("m1")
+    listener.harness.set_topics(other=1)
+    request = ConsumerGroupDescribeRequest(group_ids=(G,))
+    (found,) = (await listener.describe.answer(client(1), request)).groups
+    assert found.members[0].assignment.topic_partitions == ()
 
 
-def test_classic_describe_does_not_find_a_consumer_group() -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.harness.join("m1")
-        (found,) = (await listener.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
-        assert found.error_code == ErrorCode.GROUP_ID_NOT_FOUND
-        for wanted, count in ((("Consumer",), 1), (("classic",), 0), ((), 1)):
-            listed = await listener.admin.list_all(client(5), ListGroupsRequest(types_filter=wanted))
-            assert len(listed.groups) == count
-        assert (listed.groups[0].group_type, listed.groups[0].group_state) == ("consumer", "Stable")
-
-    simulate(run())
+async def test_classic_describe_does_not_find_a_consumer_group() -> None:
+    listener = ListenerUnderTest()
+    listener.harness.join("m1")
+    (found,) = (await listener.admin.describe(client(6), DescribeGroupsRequest(groups=(G,)))).groups
+    assert found.error_code == ErrorCode.GROUP_ID_NOT_FOUND
+    for wanted, count in ((("Consumer",), 1), (("classic",), 0), ((), 1)):
+        listed = await listener.admin.list_all(client(5), ListGroupsRequest(types_filter=wanted))
+        assert len(listed.groups) == count
+    assert (listed.groups[0].group_type, listed.groups[0].group_state) == ("consumer", "Stable")
 
 
 class EndedShard:
@@ -181,16 +167,13 @@ class EndedShard:
         raise NotCoordinatorError("over")
 
 
-def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list() -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.harness.join("m1")
-        listener.ended = True
-        listed = await listener.admin.list_all(client(5), ListGroupsRequest())
-        assert listed.error_code == ErrorCode.NONE
-        assert [each.group_id for each in listed.groups] == [G]
-
-    simulate(run())
+async def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list() -> None:
+    listener = ListenerUnderTest()
+    listener.harness.join("m1")
+    listener.ended = True
+    listed = await listener.admin.list_all(client(5), ListGroupsRequest())
+    assert listed.error_code == ErrorCode.NONE
+    assert [each.group_id for each in listed.groups] == [G]
 
 
 @pytest.mark.parametrize(
@@ -202,16 +185,13 @@ def test_groups_that_another_broker_coordinates_by_now_are_left_out_of_the_list(
         ("m2", 1, ErrorCode.UNKNOWN_MEMBER_ID),
     ],
 )
-def test_offset_fetch_validates_the_member_and_its_epoch(member: str | None, epoch: int, code: ErrorCode) -> None:
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.harness.join("m1")
-        group = OffsetFetchRequestGroup(group_id=G, member_id=member, member_epoch=epoch)
-        group.topics = None
-        answer = await listener.offsets.fetch(client(9), OffsetFetchRequest(groups=(group,)))
-        assert answer.groups[0].error_code == code
-
-    simulate(run())
+async def test_offset_fetch_validates_the_member_and_its_epoch(member: str | None, epoch: int, code: ErrorCode) -> None:
+    listener = ListenerUnderTest()
+    listener.harness.join("m1")
+    group = OffsetFetchRequestGroup(group_id=G, member_id=member, member_epoch=epoch)
+    group.topics = None
+    answer = await listener.offsets.fetch(client(9), OffsetFetchRequest(groups=(group,)))
+    assert answer.groups[0].error_code == code
 
 
 def test_features_are_announced_once_there_was_a_controller() -> None:
@@ -232,19 +212,16 @@ def test_old_clients_get_no_supported_feature_that_begins_at_level_zero() -> Non
     assert {feature.name for feature in announced.finalized} == {"group.version", "metadata.version"}
 
 
-def test_members_get_only_expected_errors_while_groups_load() -> None:
+async def test_members_get_only_expected_errors_while_groups_load() -> None:
     """aiokafka leaves the group permanently when a heartbeat fails with COORDINATOR_LOAD_IN_PROGRESS."""
 
-    async def run() -> None:
-        listener = ListenerUnderTest()
-        listener.loads = True
-        loading = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
-        beat = await listener.groups.heartbeat(client(4), HeartbeatRequest(group_id=G, member_id="m"))
-        synced = await listener.groups.sync(client(5), SyncGroupRequest(group_id=G, member_id="m"))
-        joined = await listener.groups.join(client(9), JoinGroupRequest(group_id=G))
-        left = await listener.groups.leave(client(5), LeaveGroupRequest(group_id=G))
-        newer = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
-        assert (beat.error_code, synced.error_code) == (ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS)
-        assert [each.error_code for each in (joined, left, newer)] == [loading] * 3
-
-    simulate(run())
+    listener = ListenerUnderTest()
+    listener.loads = True
+    loading = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+    beat = await listener.groups.heartbeat(client(4), HeartbeatRequest(group_id=G, member_id="m"))
+    synced = await listener.groups.sync(client(5), SyncGroupRequest(group_id=G, member_id="m"))
+    joined = await listener.groups.join(client(9), JoinGroupRequest(group_id=G))
+    left = await listener.groups.leave(client(5), LeaveGroupRequest(group_id=G))
+    newer = await listener.groups.consumer_heartbeat(client(1), first_heartbeat("m1"))
+    assert (beat.error_code, synced.error_code) == (ErrorCode.NONE, ErrorCode.REBALANCE_IN_PROGRESS)
+    assert [each.error_code for each in (joined, left, newer)] == [loading] * 3

@@ -30,6 +30,8 @@ from tests.storage.batches import NOW_MS, batch
 from tests.support.callers import ANYBODY
 from tests.support.clocks import LoopSetClock
 
+pytestmark = pytest.mark.virtual_time
+
 MIB = 1 << 20
 
 
@@ -96,65 +98,50 @@ def test_an_empty_batch_is_sent_only_to_reach_the_end(layout: str, segment_bytes
     assert simulate(run()) == records + [(len(layout) - 1, 0)] * layout.endswith(".")
 
 
-def test_a_fetch_of_empty_batches_waits_for_a_record() -> None:
-    async def run() -> None:
-        partition = compacted("R.....", MIB)
-        asyncio.get_running_loop().call_later(1, append, partition, b"new")
-        assert (await Broker(partition).fetch((0, 1), wait_ms=5000)).batches == [[(6, 1)]]
-
-    simulate(run())
+async def test_a_fetch_of_empty_batches_waits_for_a_record() -> None:
+    partition = compacted("R.....", MIB)
+    asyncio.get_running_loop().call_later(1, append, partition, b"new")
+    assert (await Broker(partition).fetch((0, 1), wait_ms=5000)).batches == [[(6, 1)]]
 
 
-def test_a_partition_that_is_named_many_times_is_answered_once() -> None:
-    async def run() -> None:
-        response = await Broker(leading(0, 900_000)).fetch(*[(0, 1)] * 299, (0, 0))
-        assert response.batches == [[(0, 1)]]
-
-    simulate(run())
+async def test_a_partition_that_is_named_many_times_is_answered_once() -> None:
+    response = await Broker(leading(0, 900_000)).fetch(*[(0, 1)] * 299, (0, 0))
+    assert response.batches == [[(0, 1)]]
 
 
-def test_waiting_fetches_hold_no_records_and_get_them_at_the_end() -> None:
-    async def run() -> None:
-        broker = Broker(*(leading(index, 500_000) for index in range(8)))
-        positions = [(index, 0) for index in range(8)]
-        async with asyncio.TaskGroup() as tasks:
-            waiting = tasks.create_task(broker.fetch(*positions, max_bytes=9 * MIB, wait_ms=4000, min_bytes=9 * MIB))
-            await asyncio.sleep(1)
-            assert (waiting.done(), broker.unsent.held_bytes) == (False, 0)
-        assert waiting.result().batches == [[(0, 1)]] * 8
-        assert broker.unsent.held_bytes == 0
-
-    simulate(run())
+async def test_waiting_fetches_hold_no_records_and_get_them_at_the_end() -> None:
+    broker = Broker(*(leading(index, 500_000) for index in range(8)))
+    positions = [(index, 0) for index in range(8)]
+    async with asyncio.TaskGroup() as tasks:
+        waiting = tasks.create_task(broker.fetch(*positions, max_bytes=9 * MIB, wait_ms=4000, min_bytes=9 * MIB))
+        await asyncio.sleep(1)
+        assert (waiting.done(), broker.unsent.held_bytes) == (False, 0)
+    assert waiting.result().batches == [[(0, 1)]] * 8
+    assert broker.unsent.held_bytes == 0
 
 
-def test_unread_responses_of_others_leave_a_small_response() -> None:
-    async def run() -> None:
-        broker = Broker(leading(0, *[1000] * 600), limit_bytes=MIB)
-        broker.unsent.reserve("User:other", 0).resize(5 * MIB)
-        assert SMALL_BYTES - 2000 < (await broker.fetch((0, 0))).size <= SMALL_BYTES
-        broker.unsent.reserve(ANYBODY.principal, 1).resize(PRINCIPAL_FACTOR * MIB)
-        unread = broker.unsent.reserve(ANYBODY.principal, 2)
-        unread.resize(1000)
-        assert (await broker.fetch((0, 0), wait_ms=500)).size == 0
-        asyncio.get_running_loop().call_later(0.1, unread.resize, 0)
-        assert (await broker.fetch((0, 0), wait_ms=500)).size > 0
-
-    simulate(run())
+async def test_unread_responses_of_others_leave_a_small_response() -> None:
+    broker = Broker(leading(0, *[1000] * 600), limit_bytes=MIB)
+    broker.unsent.reserve("User:other", 0).resize(5 * MIB)
+    assert SMALL_BYTES - 2000 < (await broker.fetch((0, 0))).size <= SMALL_BYTES
+    broker.unsent.reserve(ANYBODY.principal, 1).resize(PRINCIPAL_FACTOR * MIB)
+    unread = broker.unsent.reserve(ANYBODY.principal, 2)
+    unread.resize(1000)
+    assert (await broker.fetch((0, 0), wait_ms=500)).size == 0
+    asyncio.get_running_loop().call_later(0.1, unread.resize, 0)
+    assert (await broker.fetch((0, 0), wait_ms=500)).size > 0
 
 
 @pytest.mark.parametrize("wait_ms", [0, 5000])
-def test_new_connections_do_not_evade_the_quota(wait_ms: int) -> None:
+async def test_new_connections_do_not_evade_the_quota(wait_ms: int) -> None:
     """With `wait_ms`, all fetches begin while the client is still within its quota."""
 
-    async def run() -> None:
-        partition = leading(0) if wait_ms else leading(0, 400_000)
-        broker = Broker(partition, byte_rate=50_000)
-        asyncio.get_running_loop().call_later(1, append, partition, b"x" * 400_000)
-        responses = await asyncio.gather(*(broker.fetch((0, 0), wait_ms=wait_ms) for _ in range(40)))
-        assert sum(bool(response.size) for response in responses) == 2
-        assert all(response.muted_s > 0 for response in responses if not response.size)
-
-    simulate(run())
+    partition = leading(0) if wait_ms else leading(0, 400_000)
+    broker = Broker(partition, byte_rate=50_000)
+    asyncio.get_running_loop().call_later(1, append, partition, b"x" * 400_000)
+    responses = await asyncio.gather(*(broker.fetch((0, 0), wait_ms=wait_ms) for _ in range(40)))
+    assert sum(bool(response.size) for response in responses) == 2
+    assert all(response.muted_s > 0 for response in responses if not response.size)
 
 
 def test_kafka_and_grpc_consumers_that_share_a_quota_all_get_records() -> None:

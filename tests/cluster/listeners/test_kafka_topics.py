@@ -3,9 +3,10 @@
 import asyncio
 from typing import Any, cast
 
+import pytest
+
 from ottla.cluster.listeners.kafka.apis.topics import KafkaTopics
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
 from ottla.wire.messages.alter_partition_reassignments import (
     AlterPartitionReassignmentsRequest,
     ReassignablePartition,
@@ -43,15 +44,13 @@ def test_duplicate_names_are_found_in_one_pass() -> None:
     assert _Name.compared < 20 * COUNT
 
 
-def test_a_reassignment_can_forbid_a_change_of_the_replication_factor() -> None:
+@pytest.mark.virtual_time
+async def test_a_reassignment_can_forbid_a_change_of_the_replication_factor() -> None:
     """KIP-860. Without the check, the controller would refuse the unknown broker 2 with another code."""
 
-    async def run() -> None:
-        async with secured_node() as node:
-            await node.set_acls(EVERYTHING)
-            for replicas, code in (((1,), ErrorCode.NONE), ((1, 2), ErrorCode.INVALID_REPLICATION_FACTOR)):
-                topic = ReassignableTopic(name="orders", partitions=(ReassignablePartition(replicas=replicas),))
-                request = AlterPartitionReassignmentsRequest(topics=(topic,), allow_replication_factor_change=False)
-                assert (await node.call(request)).responses[0].partitions[0].error_code == code
-
-    simulate(run())
+    async with secured_node() as node:
+        await node.set_acls(EVERYTHING)
+        for replicas, code in (((1,), ErrorCode.NONE), ((1, 2), ErrorCode.INVALID_REPLICATION_FACTOR)):
+            topic = ReassignableTopic(name="orders", partitions=(ReassignablePartition(replicas=replicas),))
+            request = AlterPartitionReassignmentsRequest(topics=(topic,), allow_replication_factor_change=False)
+            assert (await node.call(request)).responses[0].partitions[0].error_code == code

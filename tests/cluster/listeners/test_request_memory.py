@@ -13,7 +13,6 @@ from ottla.cluster.listeners.grpc.request_memory import (
     RequestMemoryError,
     StreamMemory,
 )
-from ottla.lab.loop import simulate
 
 
 def test_large_requests_are_refused_while_others_fill_the_limit_and_small_ones_never() -> None:
@@ -33,23 +32,21 @@ def test_one_request_is_always_served_however_large_it_is() -> None:
     RequestMemory().take_or_refuse(LIMIT_BYTES + 1)
 
 
-def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full() -> None:
-    async def run() -> None:
-        memory = RequestMemory()
-        stream, other = StreamMemory(memory, 2), StreamMemory(memory, 2)
-        async with asyncio.TaskGroup() as tasks:
-            # The stream has too many bytes in progress, then too many requests, then the node has too much.
-            for busy, sizes in ((stream, (STREAM_BYTES,)), (stream, (1, 1)), (other, (LIMIT_BYTES,))):
-                for size in sizes:
-                    busy.count_request(size)
-                waiting = tasks.create_task(stream.room())
-                await asyncio.sleep(1)
-                assert not waiting.done()
-                for size in sizes:
-                    busy.release(size)
-                await waiting
-        stream.release_stream_memory()
-        assert stream.is_empty
-        assert memory.held_bytes == 0
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full() -> None:
+    memory = RequestMemory()
+    stream, other = StreamMemory(memory, 2), StreamMemory(memory, 2)
+    async with asyncio.TaskGroup() as tasks:
+        # The stream has too many bytes in progress, then too many requests, then the node has too much.
+        for busy, sizes in ((stream, (STREAM_BYTES,)), (stream, (1, 1)), (other, (LIMIT_BYTES,))):
+            for size in sizes:
+                busy.count_request(size)
+            waiting = tasks.create_task(stream.room())
+            await asyncio.sleep(1)
+            assert not waiting.done()
+            for size in sizes:
+                busy.release(size)
+            await waiting
+    stream.release_stream_memory()
+    assert stream.is_empty
+    assert memory.held_bytes == 0

@@ -1,6 +1,5 @@
 """Requests for authentication or ACLs get an error rather than a disconnect."""
 
-import asyncio
 from typing import Any
 
 from ottla.cluster.listeners.kafka.apis.acls import KafkaAcls
@@ -19,25 +18,19 @@ from tests.support.callers import ANYBODY
 CLIENT = Client(ANYBODY, 0)
 
 
-def test_sasl_requests_on_a_listener_without_authentication_get_an_error() -> None:
-    async def run() -> None:
-        shaken = await sasl_handshake(CLIENT, SaslHandshakeRequest(mechanism="PLAIN"))
-        told = await sasl_authenticate(CLIENT, SaslAuthenticateRequest())
-        assert {shaken.error_code, told.error_code} == {ErrorCode.ILLEGAL_SASL_STATE}
-
-    asyncio.run(run())
+async def test_sasl_requests_on_a_listener_without_authentication_get_an_error() -> None:
+    shaken = await sasl_handshake(CLIENT, SaslHandshakeRequest(mechanism="PLAIN"))
+    told = await sasl_authenticate(CLIENT, SaslAuthenticateRequest())
+    assert {shaken.error_code, told.error_code} == {ErrorCode.ILLEGAL_SASL_STATE}
 
 
-def test_acl_requests_report_that_security_is_disabled() -> None:
+async def test_acl_requests_report_that_security_is_disabled() -> None:
     """Admin UIs list the ACLs first, and report "broker too old" if they get no response."""
 
-    async def run() -> None:
-        nothing: Any = None
-        acls, refused = KafkaAcls(AclService(nothing, AllowAll())), ErrorCode.SECURITY_DISABLED
-        assert (await acls.describe_acls(CLIENT, DescribeAclsRequest())).error_code == refused
-        made = await acls.create_acls(CLIENT, CreateAclsRequest(creations=(AclCreation(),) * 2))
-        assert [each.error_code for each in made.results] == [refused] * 2
-        gone = await acls.delete_acls(CLIENT, DeleteAclsRequest(filters=(DeleteAclsFilter(),)))
-        assert [each.error_code for each in gone.filter_results] == [refused]
-
-    asyncio.run(run())
+    nothing: Any = None
+    acls, refused = KafkaAcls(AclService(nothing, AllowAll())), ErrorCode.SECURITY_DISABLED
+    assert (await acls.describe_acls(CLIENT, DescribeAclsRequest())).error_code == refused
+    made = await acls.create_acls(CLIENT, CreateAclsRequest(creations=(AclCreation(),) * 2))
+    assert [each.error_code for each in made.results] == [refused] * 2
+    gone = await acls.delete_acls(CLIENT, DeleteAclsRequest(filters=(DeleteAclsFilter(),)))
+    assert [each.error_code for each in gone.filter_results] == [refused]

@@ -8,6 +8,7 @@ from typing import Any, cast
 
 import grpc
 import grpc.aio
+import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
 from ottla.cluster.event_loop.round_limiter import A_ROUND
@@ -222,24 +223,22 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
     assert max(simulate(run())) <= A_ROUND
 
 
-def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
-    async def run() -> None:
-        first, second, third = Call(), Call(), Call()
-        fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
-        fetch.stream_limiter.most = 1
-        async with asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(first.served(fetch))
-            first.say("t")
-            await asyncio.sleep(1)
-            await second.served(fetch)
-            assert second.refused is grpc.StatusCode.UNAVAILABLE
-            assert first.ended_s is None
-            serving.cancel()
-        third.say("t", max_bytes=-1)
-        await third.served(fetch)
-        assert third.refused is grpc.StatusCode.INVALID_ARGUMENT
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
+    first, second, third = Call(), Call(), Call()
+    fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
+    fetch.stream_limiter.most = 1
+    async with asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(first.served(fetch))
+        first.say("t")
+        await asyncio.sleep(1)
+        await second.served(fetch)
+        assert second.refused is grpc.StatusCode.UNAVAILABLE
+        assert first.ended_s is None
+        serving.cancel()
+    third.say("t", max_bytes=-1)
+    await third.served(fetch)
+    assert third.refused is grpc.StatusCode.INVALID_ARGUMENT
 
 
 def test_the_calls_of_a_connection_that_reads_nothing_stop_at_the_limit() -> None:

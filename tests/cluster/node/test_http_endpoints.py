@@ -18,31 +18,28 @@ async def ask(port: int, path: str, host: str, origin: str = "") -> bytes:
     return answer
 
 
-def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
+async def test_a_node_that_reads_its_folder_is_alive_and_says_what_it_does() -> None:
     """Recovery after a crash may take minutes; a restart by a liveness probe would start it over."""
 
-    async def run() -> None:
-        config = NodeConfig(
-            node_id=1,
-            controller_quorum_voters="1@a:1",
-            http_allowed_hosts="b.example",
-            http_allowed_origins="https://shop.example, https://d.example",
-        )
-        endpoint = Endpoint("HTTP", "127.0.0.1", 0)
-        watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)], NodeSecurity(config))
-        told = {"HTTP": endpoint._replace(host="a.example")}
-        async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            running = tasks.create_task(watch.serve_endpoints(told))
-            (listener,) = watch.listeners
-            await listener.opened.wait()
-            assert b" 200 OK" in await ask(listener.port, "/livez", "a.example")
-            ready = await ask(listener.port, "/readyz", "b.example")
-            assert b" 503 " in ready
-            assert b"the node is starting and checks its logs" in ready
-            assert b" 421 " in await ask(listener.port, "/livez", "c.example")
-            for origin in ("https://shop.example", "https://d.example"):
-                answer = await ask(listener.port, "/livez", "a.example", origin)
-                assert f"Access-Control-Allow-Origin: {origin}\r\n".encode() in answer
-            running.cancel()
-
-    asyncio.run(run())
+    config = NodeConfig(
+        node_id=1,
+        controller_quorum_voters="1@a:1",
+        http_allowed_hosts="b.example",
+        http_allowed_origins="https://shop.example, https://d.example",
+    )
+    endpoint = Endpoint("HTTP", "127.0.0.1", 0)
+    watch = HttpEndpoints(config, [endpoint, Endpoint("GRPC", "127.0.0.1", 0)], NodeSecurity(config))
+    told = {"HTTP": endpoint._replace(host="a.example")}
+    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+        running = tasks.create_task(watch.serve_endpoints(told))
+        (listener,) = watch.listeners
+        await listener.opened.wait()
+        assert b" 200 OK" in await ask(listener.port, "/livez", "a.example")
+        ready = await ask(listener.port, "/readyz", "b.example")
+        assert b" 503 " in ready
+        assert b"the node is starting and checks its logs" in ready
+        assert b" 421 " in await ask(listener.port, "/livez", "c.example")
+        for origin in ("https://shop.example", "https://d.example"):
+            answer = await ask(listener.port, "/livez", "a.example", origin)
+            assert f"Access-Control-Allow-Origin: {origin}\r\n".encode() in answer
+        running.cancel()

@@ -9,20 +9,17 @@ from ottla.storage.log_directory import LogDirectory
 from tests.cluster.console.events.test_one_node import one_node
 
 
-def test_a_new_node_checks_acls_while_it_still_writes_the_cluster_id(
+async def test_a_new_node_checks_acls_while_it_still_writes_the_cluster_id(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def scenario() -> None:
-        set_cluster_id, disk_responds = LogDirectory.set_cluster_id, asyncio.Event()
+    set_cluster_id, disk_responds = LogDirectory.set_cluster_id, asyncio.Event()
 
-        async def slowly(directory: LogDirectory, cluster_id: str) -> None:
-            await disk_responds.wait()
-            await set_cluster_id(directory, cluster_id)
+    async def slowly(directory: LogDirectory, cluster_id: str) -> None:
+        await disk_responds.wait()
+        await set_cluster_id(directory, cluster_id)
 
-        monkeypatch.setattr(LogDirectory, "set_cluster_id", slowly)
-        async with one_node(tmp_path, "authorizer.class.name=standard", "allow.everyone.if.no.acl.found=true") as one:
-            status, body = await one.ask_api("GET", "/brokers")
-            disk_responds.set()
-            assert status == 200, body
-
-    asyncio.run(scenario())
+    monkeypatch.setattr(LogDirectory, "set_cluster_id", slowly)
+    async with one_node(tmp_path, "authorizer.class.name=standard", "allow.everyone.if.no.acl.found=true") as one:
+        status, body = await one.ask_api("GET", "/brokers")
+        disk_responds.set()
+        assert status == 200, body

@@ -68,34 +68,31 @@ def test_a_stream_tells_where_the_node_that_opened_it_is_reached() -> None:
     asyncio.run(run())
 
 
-def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
+async def test_an_externally_closed_channel_counts_as_a_lost_peer() -> None:
     """grpc.aio cancels the open calls of a closed channel. The reading task must get an error, not be cancelled."""
 
-    async def run() -> None:
-        async with two_nodes(_Silent()) as (here, peer):
-            reached: list[str] = []
+    async with two_nodes(_Silent()) as (here, peer):
+        reached: list[str] = []
 
-            async def read() -> None:
-                try:
-                    async with here.open_stream(peer, "Replicate") as stream:
-                        opened.set()
-                        await stream.receive()
-                except PeerGoneError as error:
-                    reached.append(str(error))
+        async def read() -> None:
+            try:
+                async with here.open_stream(peer, "Replicate") as stream:
+                    opened.set()
+                    await stream.receive()
+            except PeerGoneError as error:
+                reached.append(str(error))
 
-            opened = asyncio.Event()
-            async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-                reading = tasks.create_task(read())
-                await opened.wait()
-                other = here.open_stream(peer, "Replicate")
-                with pytest.raises(PeerGoneError, match="our own"):
-                    async with other:
-                        raise PeerGoneError("our own")
-                await asyncio.wait([reading])
-            assert not reading.cancelled()
-            assert reached
-
-    asyncio.run(run())
+        opened = asyncio.Event()
+        async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
+            reading = tasks.create_task(read())
+            await opened.wait()
+            other = here.open_stream(peer, "Replicate")
+            with pytest.raises(PeerGoneError, match="our own"):
+                async with other:
+                    raise PeerGoneError("our own")
+            await asyncio.wait([reading])
+        assert not reading.cancelled()
+        assert reached
 
 
 def test_the_largest_batch_passes_between_nodes() -> None:
@@ -120,17 +117,14 @@ def test_the_largest_batch_passes_between_nodes() -> None:
 
 
 @pytest.mark.needs("linux")
-def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> None:
+async def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() -> None:
     """Checks the TCP_USER_TIMEOUT of the sockets at both ends."""
 
-    async def run() -> None:
-        async with two_nodes(_Silent()) as (here, peer):
-            async with asyncio.timeout(LIMIT_S), here.open_stream(peer, "Replicate"):
-                limits_ms = list(unconfirmed_ms(int(peer.address.rpartition(":")[2])))
-            assert len(limits_ms) == 2
-            assert all(0 < each <= 3000 for each in limits_ms)
-
-    asyncio.run(run())
+    async with two_nodes(_Silent()) as (here, peer):
+        async with asyncio.timeout(LIMIT_S), here.open_stream(peer, "Replicate"):
+            limits_ms = list(unconfirmed_ms(int(peer.address.rpartition(":")[2])))
+        assert len(limits_ms) == 2
+        assert all(0 < each <= 3000 for each in limits_ms)
 
 
 def unconfirmed_ms(port: int) -> Iterator[int]:

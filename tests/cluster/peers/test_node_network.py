@@ -106,83 +106,68 @@ def test_a_node_whose_port_nobody_can_reach_is_spoken_to_over_grpc(monkeypatch: 
     assert warnings == [(2, f"port {tried[0]} is unreachable: TimeoutError")]
 
 
-def test_a_control_port_that_is_in_use_is_reported_with_its_setting() -> None:
-    async def run() -> None:
-        with socket.create_server((HOST, 0)) as other_program:
-            port = other_program.getsockname()[1]
-            network = NodeNetwork(1, f"{HOST}:0", lambda: "c", control_port=port)
-            with pytest.raises(ListenerError, match=f"{HOST}:{port}: .* `peer.control.port`"):
-                await network.serve(Echo())
-
-    asyncio.run(run())
+async def test_a_control_port_that_is_in_use_is_reported_with_its_setting() -> None:
+    with socket.create_server((HOST, 0)) as other_program:
+        port = other_program.getsockname()[1]
+        network = NodeNetwork(1, f"{HOST}:0", lambda: "c", control_port=port)
+        with pytest.raises(ListenerError, match=f"{HOST}:{port}: .* `peer.control.port`"):
+            await network.serve(Echo())
 
 
-def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
-    async def run() -> None:
-        service = Echo()
-        async with two_nodes(service) as (here, peer):
-            assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
-        async with asyncio.timeout(LIMIT_S):
-            again = NodeNetwork(2, peer.address, lambda: "c")
-            await again.serve(service)
-            service.kinds.clear()
-            assert await echoed(here, peer, "Raft") == b"x"
-            assert service.kinds == {"Raft": TcpStream}
-            await here.close_network()
-            await again.close_network()
-
-    asyncio.run(run())
+async def test_a_node_that_has_another_port_after_its_restart_is_found() -> None:
+    service = Echo()
+    async with two_nodes(service) as (here, peer):
+        assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
+    async with asyncio.timeout(LIMIT_S):
+        again = NodeNetwork(2, peer.address, lambda: "c")
+        await again.serve(service)
+        service.kinds.clear()
+        assert await echoed(here, peer, "Raft") == b"x"
+        assert service.kinds == {"Raft": TcpStream}
+        await here.close_network()
+        await again.close_network()
 
 
-def test_a_node_of_another_cluster_is_refused() -> None:
-    async def run() -> None:
-        async with two_nodes(Echo()) as (here, peer):
-            assert await echoed(here, peer, "Raft") == b"x"
-            stranger = NodeNetwork(3, f"{HOST}:0", lambda: "another")
-            tcp = TcpStreams(3, lambda: "another", None)
-            port = here._ports[peer]
-            with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
-                await echoed(stranger, peer, "Raft")
-            with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
-                async with tcp.open(peer, port, "Raft"):
-                    pass
-            await stranger.close_network()
-
-    asyncio.run(run())
+async def test_a_node_of_another_cluster_is_refused() -> None:
+    async with two_nodes(Echo()) as (here, peer):
+        assert await echoed(here, peer, "Raft") == b"x"
+        stranger = NodeNetwork(3, f"{HOST}:0", lambda: "another")
+        tcp = TcpStreams(3, lambda: "another", None)
+        port = here._ports[peer]
+        with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
+            await echoed(stranger, peer, "Raft")
+        with pytest.raises(PeerRefusedError, match="belongs to cluster another"):
+            async with tcp.open(peer, port, "Raft"):
+                pass
+        await stranger.close_network()
 
 
-def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> None:
+async def test_a_request_that_is_too_large_is_refused_at_once_and_others_go_on() -> None:
     """Such a request used to break the stream that all requests share, and was resent until its deadline."""
 
-    async def run() -> None:
-        async with two_nodes(Echo()) as (here, peer), asyncio.TaskGroup() as tasks:
-            waiting = tasks.create_task(here.call(peer, "Never", b"", LIMIT_S))
-            largest = bytes(REQUEST_BYTES_MAX)
-            assert await here.call(peer, "Publish", largest, LIMIT_S) == largest
-            with pytest.raises(PeerRequestTooLargeError, match=str(REQUEST_BYTES_MAX)):
-                await here.call(peer, "Publish", largest + b"x", LIMIT_S)
-            assert not waiting.done()
-            waiting.cancel()
-
-    asyncio.run(run())
+    async with two_nodes(Echo()) as (here, peer), asyncio.TaskGroup() as tasks:
+        waiting = tasks.create_task(here.call(peer, "Never", b"", LIMIT_S))
+        largest = bytes(REQUEST_BYTES_MAX)
+        assert await here.call(peer, "Publish", largest, LIMIT_S) == largest
+        with pytest.raises(PeerRequestTooLargeError, match=str(REQUEST_BYTES_MAX)):
+            await here.call(peer, "Publish", largest + b"x", LIMIT_S)
+        assert not waiting.done()
+        waiting.cancel()
 
 
-def test_a_node_that_has_stopped_asks_nobody() -> None:
+async def test_a_node_that_has_stopped_asks_nobody() -> None:
     """A caller retries at once when its peer is gone. That used to leak a task."""
 
-    async def run() -> None:
-        async with two_nodes(Echo()) as (here, peer):
-            waiting = asyncio.ensure_future(here.call(peer, "Never", b"", LIMIT_S))
-            assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
-            await here.close_network()
-            with pytest.raises(PeerGoneError):
-                await waiting
-            for method in ("Ping", "Publish"):
-                with pytest.raises(PeerGoneError, match="has stopped"):
-                    await here.call(peer, method, b"", LIMIT_S)
-            assert not [each for each in asyncio.all_tasks() if "Exchange" in repr(each)]
-
-    asyncio.run(run())
+    async with two_nodes(Echo()) as (here, peer):
+        waiting = asyncio.ensure_future(here.call(peer, "Never", b"", LIMIT_S))
+        assert await here.call(peer, "Ping", b"", LIMIT_S) == b""
+        await here.close_network()
+        with pytest.raises(PeerGoneError):
+            await waiting
+        for method in ("Ping", "Publish"):
+            with pytest.raises(PeerGoneError, match="has stopped"):
+                await here.call(peer, method, b"", LIMIT_S)
+        assert not [each for each in asyncio.all_tasks() if "Exchange" in repr(each)]
 
 
 @pytest.mark.parametrize("method", ["Raft", "Replicate"])

@@ -12,6 +12,8 @@ from ottla.cluster.peers.network import Peer, PeerGoneError, PeerService, PeerSt
 from ottla.cluster.peers.raft_links import DOUBT_S, YOUNG_S, RaftLinks
 from ottla.lab.loop import simulate
 
+pytestmark = pytest.mark.virtual_time
+
 OPEN_LIMIT_S = 1.0
 
 
@@ -173,35 +175,29 @@ class _Breaking(_Asked):
         raise PeerGoneError("connection reset")
 
 
-def test_concurrent_probes_wait_for_the_same_heartbeat() -> None:
+async def test_concurrent_probes_wait_for_the_same_heartbeat() -> None:
     """A producer and a consumer saw their leader die at the same time, and the second was told that it still led."""
 
-    async def run() -> None:
-        network = _Breaking()
-        async with _linked(network) as links, asyncio.TaskGroup() as tasks:
-            first = tasks.create_task(links.verify([2]))
-            await asyncio.sleep(0.001)
-            await links.verify([2])
-            assert links.broken == {2}
-            await first
-        assert network.calls == 1
-
-    simulate(run())
+    network = _Breaking()
+    async with _linked(network) as links, asyncio.TaskGroup() as tasks:
+        first = tasks.create_task(links.verify([2]))
+        await asyncio.sleep(0.001)
+        await links.verify([2])
+        assert links.broken == {2}
+        await first
+    assert network.calls == 1
 
 
-def test_an_earlier_message_does_not_count_as_a_heartbeat() -> None:
+async def test_an_earlier_message_does_not_count_as_a_heartbeat() -> None:
     """A leader died just after it was pinged for another client, and a librdkafka client was told that it still led."""
 
-    async def run() -> None:
-        network = _Asked(0.001)
-        async with _linked(network) as links:
-            await links.verify([2])
-            assert not links.broken
-            network.answers_s = None
-            await links.verify([2])
-            assert links.broken == {2}
-
-    simulate(run())
+    network = _Asked(0.001)
+    async with _linked(network) as links:
+        await links.verify([2])
+        assert not links.broken
+        network.answers_s = None
+        await links.verify([2])
+        assert links.broken == {2}
 
 
 def test_concurrent_probes_of_a_slow_peer_share_one_response() -> None:
@@ -218,20 +214,17 @@ def test_concurrent_probes_of_a_slow_peer_share_one_response() -> None:
     assert network.calls == 1
 
 
-def test_the_next_caller_takes_over_a_cancelled_probe() -> None:
-    async def run() -> None:
-        network = _Breaking()
-        async with _linked(network) as links, asyncio.TaskGroup() as tasks:
-            first = tasks.create_task(links.verify([2]))
-            await asyncio.sleep(0.001)
-            second = tasks.create_task(links.verify([2]))
-            await asyncio.sleep(0.001)
-            first.cancel()
-            await second
-            assert links.broken == {2}
-        assert network.calls == 2
-
-    simulate(run())
+async def test_the_next_caller_takes_over_a_cancelled_probe() -> None:
+    network = _Breaking()
+    async with _linked(network) as links, asyncio.TaskGroup() as tasks:
+        first = tasks.create_task(links.verify([2]))
+        await asyncio.sleep(0.001)
+        second = tasks.create_task(links.verify([2]))
+        await asyncio.sleep(0.001)
+        first.cancel()
+        await second
+        assert links.broken == {2}
+    assert network.calls == 2
 
 
 class _Counting(_Asked):
@@ -246,19 +239,16 @@ class _Counting(_Asked):
         return _Silent()
 
 
-def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dials() -> None:
+async def test_a_link_that_has_stood_for_long_is_opened_again_when_its_peer_dials() -> None:
     """After a network partition during which it was idle, the link is open on one side only."""
 
-    async def run() -> None:
-        network = _Counting()
-        async with _linked(network) as links:
-            links.dialled_by(2)
-            await asyncio.sleep(0.1)
-            assert network.streams == 1, "both have just dialled: it would never end"
-            await asyncio.sleep(YOUNG_S)
-            links.dialled_by(2)
-            await asyncio.sleep(0.1)
-            assert (network.streams, links.broken) == (2, frozenset())
-            links.dialled_by(7)
-
-    simulate(run())
+    network = _Counting()
+    async with _linked(network) as links:
+        links.dialled_by(2)
+        await asyncio.sleep(0.1)
+        assert network.streams == 1, "both have just dialled: it would never end"
+        await asyncio.sleep(YOUNG_S)
+        links.dialled_by(2)
+        await asyncio.sleep(0.1)
+        assert (network.streams, links.broken) == (2, frozenset())
+        links.dialled_by(7)

@@ -6,28 +6,25 @@ import pytest
 
 from ottla.cluster.replication.disk_guard import POLL_S, DiskGuard
 from ottla.errors import ErrorCode
-from ottla.lab.loop import simulate
 from ottla.storage.errors import DiskFullError
 from tests.cluster.replication.replicas import append, disk, lead, replica
 
 
-def test_appends_pause_while_free_space_is_below_the_reserve() -> None:
-    async def run() -> None:
-        small = disk()
-        guard = DiskGuard(small, reserve_bytes=1000)
-        watching = asyncio.get_running_loop().create_task(guard.run_disk_checks())
-        partition = replica(1, on=small, guard=guard)
-        lead(partition, 1, isr=(1,), min_isr=1)
-        append(partition, b"a")
-        small.capacity = small.used_bytes() + 999
-        await asyncio.sleep(2 * POLL_S)
-        with pytest.raises(DiskFullError, match="t-0 accepts no records") as raised:
-            append(partition, b"b")
-        assert raised.value.code == ErrorCode.KAFKA_STORAGE_ERROR
-        assert small.free_bytes() == 999
-        small.capacity = None
-        await asyncio.sleep(2 * POLL_S)
-        assert append(partition, b"b") == 1
-        watching.cancel()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_appends_pause_while_free_space_is_below_the_reserve() -> None:
+    small = disk()
+    guard = DiskGuard(small, reserve_bytes=1000)
+    watching = asyncio.get_running_loop().create_task(guard.run_disk_checks())
+    partition = replica(1, on=small, guard=guard)
+    lead(partition, 1, isr=(1,), min_isr=1)
+    append(partition, b"a")
+    small.capacity = small.used_bytes() + 999
+    await asyncio.sleep(2 * POLL_S)
+    with pytest.raises(DiskFullError, match="t-0 accepts no records") as raised:
+        append(partition, b"b")
+    assert raised.value.code == ErrorCode.KAFKA_STORAGE_ERROR
+    assert small.free_bytes() == 999
+    small.capacity = None
+    await asyncio.sleep(2 * POLL_S)
+    assert append(partition, b"b") == 1
+    watching.cancel()

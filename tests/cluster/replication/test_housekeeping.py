@@ -148,21 +148,19 @@ def test_retention_does_not_wait_for_a_long_compaction() -> None:
 
 
 @pytest.mark.parametrize("steps", range(0, 60, 3))
-def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -> None:
-    async def run() -> None:
-        going = filled(0, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-        staying = filled(1, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-        harness, manager = keeper(going, staying)
-        tidying = asyncio.get_running_loop().create_task(look_after(harness))
-        for _ in range(steps):
-            await asyncio.sleep(0)
-        manager.partitions.pop(going.identity)
-        going.close_replica()
-        await going.log.close_log(clean=False)
-        await tidying
-        assert values(staying) == [b"6", b"7", b"8", b"9"]
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -> None:
+    going = filled(0, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
+    staying = filled(1, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
+    harness, manager = keeper(going, staying)
+    tidying = asyncio.get_running_loop().create_task(look_after(harness))
+    for _ in range(steps):
+        await asyncio.sleep(0)
+    manager.partitions.pop(going.identity)
+    going.close_replica()
+    await going.log.close_log(clean=False)
+    await tidying
+    assert values(staying) == [b"6", b"7", b"8", b"9"]
 
 
 def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -13,6 +13,8 @@ from ottla.lab.sim_cluster import until
 from tests.cluster.replication.replicas import append, lead, replica
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 Answer = ErrorCode | None
 
 
@@ -83,30 +85,27 @@ def test_a_proposal_stays_in_flight_after_an_ambiguous_error() -> None:
 @pytest.mark.parametrize(
     "code", [ErrorCode.INVALID_UPDATE_VERSION, ErrorCode.FENCED_LEADER_EPOCH, ErrorCode.NOT_CONTROLLER]
 )
-def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCode) -> None:
+async def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: ErrorCode) -> None:
     """The controller's newer state may never be committed, and then only a retry can end the proposal in flight."""
 
-    async def run() -> None:
-        controller = Controller(code)
-        partition = replica(1)
-        state = lead(partition, 1, isr=(1,), min_isr=1)
-        proposals = IsrProposals(controller, SetClock())
-        running = asyncio.get_running_loop().create_task(proposals.send_proposals())
-        state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
-        proposals.consider_join(partition)
-        await asyncio.sleep(REST_S / 2)
-        assert [each.doubtful for each in controller.asked] == [False]
-        await asyncio.sleep(REST_S)
-        assert [each.doubtful for each in controller.asked] == [False, True]
-        controller.answers = [code]
-        proposals._requeue([(partition, controller.asked[0])])
-        await until(lambda: len(controller.asked) == 3, 1.0, "another refusal")
-        state.metadata_changed(partition_epoch=2, replicas=(1, 2), isr=(1, 2), now_ms=0)
-        await asyncio.sleep(2 * REST_S)
-        assert len(controller.asked) == 3
-        running.cancel()
-
-    simulate(run())
+    controller = Controller(code)
+    partition = replica(1)
+    state = lead(partition, 1, isr=(1,), min_isr=1)
+    proposals = IsrProposals(controller, SetClock())
+    running = asyncio.get_running_loop().create_task(proposals.send_proposals())
+    state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
+    proposals.consider_join(partition)
+    await asyncio.sleep(REST_S / 2)
+    assert [each.doubtful for each in controller.asked] == [False]
+    await asyncio.sleep(REST_S)
+    assert [each.doubtful for each in controller.asked] == [False, True]
+    controller.answers = [code]
+    proposals._requeue([(partition, controller.asked[0])])
+    await until(lambda: len(controller.asked) == 3, 1.0, "another refusal")
+    state.metadata_changed(partition_epoch=2, replicas=(1, 2), isr=(1, 2), now_ms=0)
+    await asyncio.sleep(2 * REST_S)
+    assert len(controller.asked) == 3
+    running.cancel()
 
 
 def test_a_definite_rejection_of_the_only_attempt_ends_a_proposal() -> None:
@@ -124,102 +123,90 @@ def test_a_proposal_rejected_after_a_timeout_is_withdrawn() -> None:
     after(controller, 3, check)
 
 
-def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
+async def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
     """The replica needs time to become eligible; without a backoff the leader would flood the controller."""
 
-    async def run() -> None:
-        controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
-        partition = replica(1)
-        state = lead(partition, 1, isr=(1,), min_isr=1)
-        proposals = IsrProposals(controller, SetClock())
-        running = asyncio.get_running_loop().create_task(proposals.send_proposals())
-        state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
-        proposals.consider_join(partition)
-        await until(lambda: controller.asked and not state.in_flight, 1.0, "the refusal")
-        proposals.consider_join(partition)
-        await asyncio.sleep(REST_S / 2)
-        assert len(controller.asked) == 1
-        await asyncio.sleep(REST_S)
-        assert len(controller.asked) == 2
-        running.cancel()
-
-    simulate(run())
+    controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
+    partition = replica(1)
+    state = lead(partition, 1, isr=(1,), min_isr=1)
+    proposals = IsrProposals(controller, SetClock())
+    running = asyncio.get_running_loop().create_task(proposals.send_proposals())
+    state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
+    proposals.consider_join(partition)
+    await until(lambda: controller.asked and not state.in_flight, 1.0, "the refusal")
+    proposals.consider_join(partition)
+    await asyncio.sleep(REST_S / 2)
+    assert len(controller.asked) == 1
+    await asyncio.sleep(REST_S)
+    assert len(controller.asked) == 2
+    running.cancel()
 
 
-def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it() -> None:
+async def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_for_it() -> None:
     """The controller has to process thousands of partitions, and most of them have no records waiting."""
 
-    async def run() -> None:
-        controller = Controller()
-        proposals = IsrProposals(controller, SetClock())
-        running = asyncio.get_running_loop().create_task(proposals.send_proposals())
-        waiting, idle, healthy = replica(1), replica(1), replica(1)
-        for partition, broker_epoch in ((waiting, 19), (idle, 19), (healthy, 20)):
-            state = lead(partition, 1)
-            state.follower_acked(2, 0, log_end_offset=0, broker_epoch=broker_epoch, now_ms=0)
-        append(waiting, b"a")
-        append(healthy, b"a")
-        for partition in (waiting, idle, healthy):
-            proposals.consider_release(partition)
-        await until(lambda: controller.asked != [], 1.0, "a proposal")
-        await asyncio.sleep(REST_S)
-        assert [dict(each.members) for each in controller.asked] == [{1: -1}]
-        assert waiting.leader().in_flight
-        running.cancel()
-
-    simulate(run())
+    controller = Controller()
+    proposals = IsrProposals(controller, SetClock())
+    running = asyncio.get_running_loop().create_task(proposals.send_proposals())
+    waiting, idle, healthy = replica(1), replica(1), replica(1)
+    for partition, broker_epoch in ((waiting, 19), (idle, 19), (healthy, 20)):
+        state = lead(partition, 1)
+        state.follower_acked(2, 0, log_end_offset=0, broker_epoch=broker_epoch, now_ms=0)
+    append(waiting, b"a")
+    append(healthy, b"a")
+    for partition in (waiting, idle, healthy):
+        proposals.consider_release(partition)
+    await until(lambda: controller.asked != [], 1.0, "a proposal")
+    await asyncio.sleep(REST_S)
+    assert [dict(each.members) for each in controller.asked] == [{1: -1}]
+    assert waiting.leader().in_flight
+    running.cancel()
 
 
 @pytest.mark.level("ci")
-def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> None:
+async def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time() -> None:
     """All replicas of a broker are rejected together, and retrying them all would keep the leader busy."""
 
-    async def run() -> None:
-        controller = Controller(*[ErrorCode.INELIGIBLE_REPLICA] * 20_000)
-        proposals = IsrProposals(controller, SetClock())
-        running = asyncio.get_running_loop().create_task(proposals.send_proposals())
-        partitions = [replica(1) for _ in range(3000)]
-        for number, partition in enumerate(partitions):
-            partition.identity = TopicIdPartition(partition.identity.topic_id, number)
-            state = lead(partition, 1, isr=(1,), min_isr=1)
-            state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
-            proposals.consider_join(partition)
-        await until(lambda: len(controller.asked) == 3000, 1.0, "the first refusals")
-        await asyncio.sleep(REST_S + 1.0)
-        assert 3500 < len(controller.asked) <= 4100
-        await asyncio.sleep(3.0)
-        assert 6000 < len(controller.asked) <= 7100
-        proposals.brokers_changed()
-        asked = len(controller.asked)
-        for partition in partitions:
-            proposals.consider_join(partition)
-        await asyncio.sleep(REST_S / 2)
-        assert len(controller.asked) >= asked + 2900
-        running.cancel()
-
-    simulate(run())
+    controller = Controller(*[ErrorCode.INELIGIBLE_REPLICA] * 20_000)
+    proposals = IsrProposals(controller, SetClock())
+    running = asyncio.get_running_loop().create_task(proposals.send_proposals())
+    partitions = [replica(1) for _ in range(3000)]
+    for number, partition in enumerate(partitions):
+        partition.identity = TopicIdPartition(partition.identity.topic_id, number)
+        state = lead(partition, 1, isr=(1,), min_isr=1)
+        state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
+        proposals.consider_join(partition)
+    await until(lambda: len(controller.asked) == 3000, 1.0, "the first refusals")
+    await asyncio.sleep(REST_S + 1.0)
+    assert 3500 < len(controller.asked) <= 4100
+    await asyncio.sleep(3.0)
+    assert 6000 < len(controller.asked) <= 7100
+    proposals.brokers_changed()
+    asked = len(controller.asked)
+    for partition in partitions:
+        proposals.consider_join(partition)
+    await asyncio.sleep(REST_S / 2)
+    assert len(controller.asked) >= asked + 2900
+    running.cancel()
 
 
-def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> None:
+async def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> None:
     """The partition may be reassigned here at once, and its follower reports only once that it has caught up."""
 
-    async def run() -> None:
-        controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
-        before, after = replica(1), replica(1)
-        proposals = IsrProposals(controller, SetClock())
-        running = asyncio.get_running_loop().create_task(proposals.send_proposals())
-        for partition in (before, after):
-            state = lead(partition, 1, isr=(1,), min_isr=1)
-            state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
-            proposals.consider_join(partition)
-            await asyncio.sleep(0.01)
-            if partition is before:
-                partition.close_replica()
-        assert len(controller.asked) == 2
-        assert after.leader().in_flight
-        running.cancel()
-
-    simulate(run())
+    controller = Controller(ErrorCode.INELIGIBLE_REPLICA)
+    before, after = replica(1), replica(1)
+    proposals = IsrProposals(controller, SetClock())
+    running = asyncio.get_running_loop().create_task(proposals.send_proposals())
+    for partition in (before, after):
+        state = lead(partition, 1, isr=(1,), min_isr=1)
+        state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
+        proposals.consider_join(partition)
+        await asyncio.sleep(0.01)
+        if partition is before:
+            partition.close_replica()
+    assert len(controller.asked) == 2
+    assert after.leader().in_flight
+    running.cancel()
 
 
 def _in_flight(partition: Partition, wanted: bool) -> None:

@@ -21,6 +21,8 @@ from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead
 from tests.storage.batches import NOW_MS, batch, state_of
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 
 def subscription(number: int, *, epoch: int = 1, index: int = 0, offset: int = 0) -> Subscribe:
     return Subscribe(number, TOPIC_ID, index, epoch, offset, -1, offset)
@@ -34,64 +36,55 @@ def leader_with_8_mb() -> Partition:
     return leader
 
 
-def test_a_caught_up_follower_is_reported() -> None:
+async def test_a_caught_up_follower_is_reported() -> None:
     """This is the first step of joining the ISR."""
 
-    async def run() -> None:
-        leader = replica(1)
-        lead(leader, 1)
-        there, here = pipes()
-        led = Led(leader)
-        session = LeaderSession(there, led, SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
-        await until(lambda: led.caught_up == [leader], 1.0, "the word")
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
+    leader = replica(1)
+    lead(leader, 1)
+    there, here = pipes()
+    led = Led(leader)
+    session = LeaderSession(there, led, SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
+    await until(lambda: led.caught_up == [leader], 1.0, "the word")
+    serving.cancel()
+    await asyncio.wait([serving])
 
 
-def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() -> None:
+async def test_a_follower_that_does_not_acknowledge_is_sent_no_more_than_the_window() -> None:
     """A5: the data in flight is bounded in bytes, however large the log is."""
 
-    async def run() -> None:
-        there, here = pipes()
-        session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame(broker_epoch=20)))
-        await here.send(encode(FollowerFrame([subscription(1)])))
-        await asyncio.sleep(1.0)
-        sent = there.bytes
-        most = frames.WINDOW_BYTES + frames.FRAME_BYTES
-        assert frames.WINDOW_BYTES <= sent <= most
-        await here.send(encode(FollowerFrame(appended_bytes=1_000_000)))
-        await asyncio.sleep(1.0)
-        assert sent < there.bytes <= most + 1_000_000
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
+    there, here = pipes()
+    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame(broker_epoch=20)))
+    await here.send(encode(FollowerFrame([subscription(1)])))
+    await asyncio.sleep(1.0)
+    sent = there.bytes
+    most = frames.WINDOW_BYTES + frames.FRAME_BYTES
+    assert frames.WINDOW_BYTES <= sent <= most
+    await here.send(encode(FollowerFrame(appended_bytes=1_000_000)))
+    await asyncio.sleep(1.0)
+    assert sent < there.bytes <= most + 1_000_000
+    serving.cancel()
+    await asyncio.wait([serving])
 
 
-def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: pytest.MonkeyPatch) -> None:
     """This test counts rounds of the loop, because polling would stop the virtual clock."""
 
-    async def run() -> None:
-        there, here = pipes()
-        session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
-        next_frame = Mock(wraps=session._next_frame)
-        monkeypatch.setattr(session, "_next_frame", next_frame)
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
-        for _ in range(1000):
-            await asyncio.sleep(0)
-        assert there.bytes >= frames.WINDOW_BYTES
-        assert next_frame.call_count <= 40
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
+    there, here = pipes()
+    session = LeaderSession(there, Led(leader_with_8_mb()), SetClock(), quota())
+    next_frame = Mock(wraps=session._next_frame)
+    monkeypatch.setattr(session, "_next_frame", next_frame)
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
+    for _ in range(1000):
+        await asyncio.sleep(0)
+    assert there.bytes >= frames.WINDOW_BYTES
+    assert next_frame.call_count <= 40
+    serving.cancel()
+    await asyncio.wait([serving])
 
 
 @pytest.mark.parametrize(
@@ -103,22 +96,19 @@ def test_a_session_with_a_full_window_waits_without_polling(monkeypatch: pytest.
         (subscription(1, index=9), ErrorCode.UNKNOWN_TOPIC_ID),
     ],
 )
-def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Subscribe, code: ErrorCode) -> None:
+async def test_a_subscription_must_fit_to_the_leaders_epoch_and_log(request_: Subscribe, code: ErrorCode) -> None:
     """KIP-320. An empty log that starts beyond the leader's log end has no epoch to compare."""
 
-    async def run() -> None:
-        leader = replica(1)
-        lead(leader, 1)
-        there, here = pipes()
-        session = LeaderSession(there, Led(leader), SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([request_], broker_epoch=20)))
-        news = decode_leader_frame(await here.receive())
-        assert [each.error for each in news] == [code]
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
+    leader = replica(1)
+    lead(leader, 1)
+    there, here = pipes()
+    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([request_], broker_epoch=20)))
+    news = decode_leader_frame(await here.receive())
+    assert [each.error for each in news] == [code]
+    serving.cancel()
+    await asyncio.wait([serving])
 
 
 async def _subscribed(work: "Callable[[LeaderState, Partition, Pipe], object]") -> None:
@@ -214,70 +204,58 @@ def test_a_new_epoch_ends_the_subscriptions_of_the_last() -> None:
 
 
 @pytest.mark.parametrize("garbage", [b"", b"\xff", b"\x92\x01\x02", bytes(1000)])
-def test_garbage_ends_the_leaders_session_and_nothing_else(garbage: bytes) -> None:
-    async def run() -> None:
-        there, here = pipes()
-        session = LeaderSession(there, Led(), SetClock(), quota())
-        await here.send(garbage)
-        with pytest.raises(msgspec.MsgspecError):
-            await session.serve_follower()
-
-    simulate(run())
+async def test_garbage_ends_the_leaders_session_and_nothing_else(garbage: bytes) -> None:
+    there, here = pipes()
+    session = LeaderSession(there, Led(), SetClock(), quota())
+    await here.send(garbage)
+    with pytest.raises(msgspec.MsgspecError):
+        await session.serve_follower()
 
 
-def test_a_former_leader_notifies_its_followers() -> None:
-    async def run() -> None:
-        leader = replica(1)
+async def test_a_former_leader_notifies_its_followers() -> None:
+    leader = replica(1)
+    lead(leader, 1)
+    there, here = pipes()
+    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
+    decode_leader_frame(await here.receive())
+    leader.become_follower(2, 2)
+    news = decode_leader_frame(await here.receive())
+    assert [each.error for each in news] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
+    there.into.put_nowait(b"end")
+    with pytest.raises(PeerGoneError):
+        await serving
+
+
+async def test_a_frame_has_a_bounded_number_of_small_batches() -> None:
+    leaders = [replica(1, index) for index in range(3)]
+    for leader in leaders:
         lead(leader, 1)
-        there, here = pipes()
-        session = LeaderSession(there, Led(leader), SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([subscription(1)], broker_epoch=20)))
-        decode_leader_frame(await here.receive())
-        leader.become_follower(2, 2)
-        news = decode_leader_frame(await here.receive())
-        assert [each.error for each in news] == [ErrorCode.NOT_LEADER_OR_FOLLOWER]
-        there.into.put_nowait(b"end")
-        with pytest.raises(PeerGoneError):
-            await serving
-
-    simulate(run())
+        leader.append_as_leader(batch(b"x") * 1500, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+    there, here = pipes()
+    session = LeaderSession(there, Led(*leaders), SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([subscription(index + 1, index=index) for index in range(3)])))
+    for expected in ([1500, 1500], [1500]):
+        assert [batch_count(data.batches) for data in decode_leader_frame(await here.receive())] == expected
+    serving.cancel()
+    await asyncio.wait([serving])
 
 
-def test_a_frame_has_a_bounded_number_of_small_batches() -> None:
-    async def run() -> None:
-        leaders = [replica(1, index) for index in range(3)]
-        for leader in leaders:
-            lead(leader, 1)
-            leader.append_as_leader(batch(b"x") * 1500, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
-        there, here = pipes()
-        session = LeaderSession(there, Led(*leaders), SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([subscription(index + 1, index=index) for index in range(3)])))
-        for expected in ([1500, 1500], [1500]):
-            assert [batch_count(data.batches) for data in decode_leader_frame(await here.receive())] == expected
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
-
-
-def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        leader = replica(1)
-        lead(leader, 1)
-        there, here = pipes()
-        session = LeaderSession(there, Led(leader), SetClock(), quota())
-        serving = asyncio.get_running_loop().create_task(session.serve_follower())
-        await here.send(encode(FollowerFrame([subscription(1)])))
-        await here.receive()
-        for appends, reads in ((1, 0), (2, 1), (1, 0)):
-            monkeypatch.setattr(leader, "read", read := Mock(wraps=leader.read))
-            offsets = [append(leader, b"x") for _ in range(appends)]
-            [data] = decode_leader_frame(await here.receive())
-            assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1)
-            assert read.call_count == reads
-        serving.cancel()
-        await asyncio.wait([serving])
-
-    simulate(run())
+async def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pytest.MonkeyPatch) -> None:
+    leader = replica(1)
+    lead(leader, 1)
+    there, here = pipes()
+    session = LeaderSession(there, Led(leader), SetClock(), quota())
+    serving = asyncio.get_running_loop().create_task(session.serve_follower())
+    await here.send(encode(FollowerFrame([subscription(1)])))
+    await here.receive()
+    for appends, reads in ((1, 0), (2, 1), (1, 0)):
+        monkeypatch.setattr(leader, "read", read := Mock(wraps=leader.read))
+        offsets = [append(leader, b"x") for _ in range(appends)]
+        [data] = decode_leader_frame(await here.receive())
+        assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1)
+        assert read.call_count == reads
+    serving.cancel()
+    await asyncio.wait([serving])

@@ -9,11 +9,12 @@ from ottla.cluster.replication.disk_guard import DiskGuard
 from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
-from ottla.lab.loop import simulate
 from ottla.storage.append_times import AppendTimes
 from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
+
+pytestmark = pytest.mark.virtual_time
 
 
 def put(partition: Partition, data: bytes, *, acks_all: bool = True) -> Appended:
@@ -59,58 +60,49 @@ def test_a_leader_epoch_is_in_the_log_before_its_first_record() -> None:
     assert partition.log.latest_epoch == 3
 
 
-def test_a_wait_completes_when_leader_and_follower_have_synced() -> None:
-    async def run() -> None:
-        partition = replica(1)
-        lead(partition, 1)
-        done = partition.committed(put(partition, batch()))
-        assert done is not None
-        ack(partition, 1)
-        assert not done.done()
-        flush(partition)
-        assert done.done()
-        assert partition.committed(Appended(0, 1, -1, 1)) is None
-
-    simulate(run())
+async def test_a_wait_completes_when_leader_and_follower_have_synced() -> None:
+    partition = replica(1)
+    lead(partition, 1)
+    done = partition.committed(put(partition, batch()))
+    assert done is not None
+    ack(partition, 1)
+    assert not done.done()
+    flush(partition)
+    assert done.done()
+    assert partition.committed(Appended(0, 1, -1, 1)) is None
 
 
 @pytest.mark.parametrize("again", [False, True])
-def test_another_epoch_never_completes_a_wait(again: bool) -> None:
+async def test_another_epoch_never_completes_a_wait(again: bool) -> None:
     """KAFKA-20634: the offset may be reached by other records, even when this node leads again."""
 
-    async def run() -> None:
-        partition = replica(1)
-        lead(partition, 1)
-        done = partition.committed(put(partition, batch()))
-        assert done is not None
-        if again:
-            lead(partition, 2)
-        else:
-            partition.become_follower(2, 2)
-            partition.truncate(0)
-            partition.log.append_as_follower(batch(b"x", b"y", leader_epoch=2), AppendTimes(NOW_MS, NOW_MS))
-            partition.follower_saw(2)
-        with pytest.raises(NotLeaderOrFollowerError):
-            await done
-
-    simulate(run())
+    partition = replica(1)
+    lead(partition, 1)
+    done = partition.committed(put(partition, batch()))
+    assert done is not None
+    if again:
+        lead(partition, 2)
+    else:
+        partition.become_follower(2, 2)
+        partition.truncate(0)
+        partition.log.append_as_follower(batch(b"x", b"y", leader_epoch=2), AppendTimes(NOW_MS, NOW_MS))
+        partition.follower_saw(2)
+    with pytest.raises(NotLeaderOrFollowerError):
+        await done
 
 
-def test_a_wait_must_begin_in_the_epoch_of_its_append() -> None:
+async def test_a_wait_must_begin_in_the_epoch_of_its_append() -> None:
     """KAFKA-20634: the high watermark of this epoch says nothing about the appends of the previous one."""
 
-    async def run() -> None:
-        partition = replica(1)
-        lead(partition, 1)
-        appended = put(partition, batch())
-        flush(partition)
-        lead(partition, 2)
-        ack(partition, 1)
-        assert partition.high_watermark == 1
-        with pytest.raises(NotLeaderOrFollowerError):
-            partition.committed(appended)
-
-    simulate(run())
+    partition = replica(1)
+    lead(partition, 1)
+    appended = put(partition, batch())
+    flush(partition)
+    lead(partition, 2)
+    ack(partition, 1)
+    assert partition.high_watermark == 1
+    with pytest.raises(NotLeaderOrFollowerError):
+        partition.committed(appended)
 
 
 def test_a_change_of_roles_keeps_the_high_watermark() -> None:
@@ -164,41 +156,35 @@ def test_the_reserve_of_the_disk_is_left_to_the_metadata() -> None:
     assert partition.log.log_end_offset == 0
 
 
-def test_a_waiter_of_a_closed_or_broken_replica_is_told() -> None:
-    async def run() -> None:
-        for end in (Partition.close_replica, lambda each: each.went_offline(OSError(errno.EIO, "bad"))):
-            partition = replica(1)
-            lead(partition, 1)
-            done = partition.committed(put(partition, batch()))
-            assert done is not None
-            end(partition)
-            with pytest.raises(NotLeaderOrFollowerError):
-                await done
-
-    simulate(run())
-
-
-def test_a_duplicate_waits_for_the_original() -> None:
-    """G4: the retry of an unacknowledged batch is not appended, and not acknowledged before the batch is."""
-
-    async def run() -> None:
+async def test_a_waiter_of_a_closed_or_broken_replica_is_told() -> None:
+    for end in (Partition.close_replica, lambda each: each.went_offline(OSError(errno.EIO, "bad"))):
         partition = replica(1)
         lead(partition, 1)
-        one = batch(b"1", producer_id=9, base_sequence=0)
-        two = batch(b"2", producer_id=9, base_sequence=1)
-        first = put(partition, one)
-        later = partition.committed(put(partition, two))
-        again = put(partition, one)
-        assert (again.base_offset, again.end_offset) == (first.base_offset, first.end_offset)
-        waiting = partition.committed(again)
-        assert waiting is not None
-        assert later is not None
-        flush(partition)
-        ack(partition, 1)
-        assert waiting.done()
-        assert not later.done()
+        done = partition.committed(put(partition, batch()))
+        assert done is not None
+        end(partition)
+        with pytest.raises(NotLeaderOrFollowerError):
+            await done
 
-    simulate(run())
+
+async def test_a_duplicate_waits_for_the_original() -> None:
+    """G4: the retry of an unacknowledged batch is not appended, and not acknowledged before the batch is."""
+
+    partition = replica(1)
+    lead(partition, 1)
+    one = batch(b"1", producer_id=9, base_sequence=0)
+    two = batch(b"2", producer_id=9, base_sequence=1)
+    first = put(partition, one)
+    later = partition.committed(put(partition, two))
+    again = put(partition, one)
+    assert (again.base_offset, again.end_offset) == (first.base_offset, first.end_offset)
+    waiting = partition.committed(again)
+    assert waiting is not None
+    assert later is not None
+    flush(partition)
+    ack(partition, 1)
+    assert waiting.done()
+    assert not later.done()
 
 
 def test_readers_see_what_is_committed_and_no_more() -> None:

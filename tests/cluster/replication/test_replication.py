@@ -22,6 +22,8 @@ from tests.cluster.replication.replicas import Led, Pipe, append, disk, flush, l
 from tests.storage.batches import NOW_MS, batch, batches_of, values_of
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 
 class Pair:
     """A leader (node 1) and a follower (node 2) with the same partitions, joined by a stream."""
@@ -100,61 +102,52 @@ class Pair:
         await until(same, 10.0, "equal logs")
 
 
-def test_a_broker_that_registers_again_is_known_by_its_new_epoch() -> None:
+async def test_a_broker_that_registers_again_is_known_by_its_new_epoch() -> None:
     """KIP-903: otherwise the controller would reject it as an ISR member for as long as the stream stays open."""
 
-    async def run() -> None:
-        pair = Pair([replica(1)], [replica(2)])
-        state = lead(pair.leaders[0], 1)
+    pair = Pair([replica(1)], [replica(2)])
+    state = lead(pair.leaders[0], 1)
 
-        async def work() -> None:
-            append(pair.leaders[0], b"a")
-            await pair.equal()
-            assert state.followers[2].broker_epoch == 20
-            pair.broker_epoch = 21
-            pair.fetcher.introduce_again()
-            await until(lambda: state.followers[2].broker_epoch == 21, 1.0, "the new epoch")
-            assert state.followers[2].end_offset == 1
-            assert pair.streams == 1
+    async def work() -> None:
+        append(pair.leaders[0], b"a")
+        await pair.equal()
+        assert state.followers[2].broker_epoch == 20
+        pair.broker_epoch = 21
+        pair.fetcher.introduce_again()
+        await until(lambda: state.followers[2].broker_epoch == 21, 1.0, "the new epoch")
+        assert state.followers[2].end_offset == 1
+        assert pair.streams == 1
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)
 
 
-def test_appended_records_are_replicated_and_committed() -> None:
-    async def run() -> None:
-        pair = Pair([replica(1)], [replica(2)])
-        lead(pair.leaders[0], 1)
+async def test_appended_records_are_replicated_and_committed() -> None:
+    pair = Pair([replica(1)], [replica(2)])
+    lead(pair.leaders[0], 1)
 
-        async def work() -> None:
-            append(pair.leaders[0], b"a", b"b")
-            await pair.equal()
-            append(pair.leaders[0], b"c")
-            await pair.equal()
-            assert pair.leaders[0].high_watermark == 3
+    async def work() -> None:
+        append(pair.leaders[0], b"a", b"b")
+        await pair.equal()
+        append(pair.leaders[0], b"c")
+        await pair.equal()
+        assert pair.leaders[0].high_watermark == 3
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)
 
 
-def test_a_tail_that_the_new_leader_never_had_is_cut() -> None:
+async def test_a_tail_that_the_new_leader_never_had_is_cut() -> None:
     """KIP-101: the follower truncates where the logs diverge, not at the high watermark."""
 
-    async def run() -> None:
-        leader, follower = replica(1), replica(2)
-        for each, node in ((leader, 1), (follower, 2)):
-            lead(each, 1, node_id=node)
-            append(each, b"same")
-        append(follower, b"lost", b"lost too")
-        lead(leader, 2)
-        append(leader, b"new")
-        pair = Pair([leader], [follower])
-        await pair.run(pair.equal)
-        assert [epoch for _, epoch, _ in batches_of(follower.log)] == [1, 2]
-
-    simulate(run())
+    leader, follower = replica(1), replica(2)
+    for each, node in ((leader, 1), (follower, 2)):
+        lead(each, 1, node_id=node)
+        append(each, b"same")
+    append(follower, b"lost", b"lost too")
+    lead(leader, 2)
+    append(leader, b"new")
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert [epoch for _, epoch, _ in batches_of(follower.log)] == [1, 2]
 
 
 def test_truncation_removes_no_more_than_needed() -> None:
@@ -181,140 +174,122 @@ def test_a_follower_truncates_at_an_epoch_that_only_the_leader_knows() -> None:
     assert _common_end(follower, 1, 2) == 1
 
 
-def test_logs_that_diverged_twice_find_their_common_prefix() -> None:
+async def test_logs_that_diverged_twice_find_their_common_prefix() -> None:
     """KIP-279: in each round, the leader returns its largest epoch that is not above the follower's."""
 
-    async def run() -> None:
-        leader, follower = replica(1), replica(2)
-        for each, node in ((leader, 1), (follower, 2)):
-            lead(each, 1, node_id=node)
-            append(each, b"same")
-        lead(follower, 2, node_id=2)
-        append(follower, b"x")
-        lead(leader, 3)
-        append(leader, b"y")
-        lead(follower, 4, node_id=2)
-        append(follower, b"z")
-        lead(leader, 5)
-        append(leader, b"w")
-        pair = Pair([leader], [follower])
-        await pair.run(pair.equal)
-        assert [epoch for _, epoch, _ in batches_of(follower.log)] == [1, 3, 5]
-
-    simulate(run())
+    leader, follower = replica(1), replica(2)
+    for each, node in ((leader, 1), (follower, 2)):
+        lead(each, 1, node_id=node)
+        append(each, b"same")
+    lead(follower, 2, node_id=2)
+    append(follower, b"x")
+    lead(leader, 3)
+    append(leader, b"y")
+    lead(follower, 4, node_id=2)
+    append(follower, b"z")
+    lead(leader, 5)
+    append(leader, b"w")
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert [epoch for _, epoch, _ in batches_of(follower.log)] == [1, 3, 5]
 
 
-def test_a_follower_left_behind_the_log_start_begins_there() -> None:
-    async def run() -> None:
-        leader, follower = replica(1), replica(2)
-        lead(leader, 1)
-        append(leader, *(b"v" for _ in range(10)))
-        append(leader, b"last")
-        leader.log.advance_local_start(10)
-        pair = Pair([leader], [follower])
-        await pair.run(pair.equal)
-        assert follower.log.local_start_offset == 10
-
-    simulate(run())
+async def test_a_follower_left_behind_the_log_start_begins_there() -> None:
+    leader, follower = replica(1), replica(2)
+    lead(leader, 1)
+    append(leader, *(b"v" for _ in range(10)))
+    append(leader, b"last")
+    leader.log.advance_local_start(10)
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    assert follower.log.local_start_offset == 10
 
 
-def test_a_replica_built_later_knows_when_the_leader_took_the_records() -> None:
+async def test_a_replica_built_later_knows_when_the_leader_took_the_records() -> None:
     """Otherwise a reassignment would restart the retention time and delay compaction."""
 
-    async def run() -> None:
-        leader, follower = replica(1), replica(2)
-        config = LogConfig(segment_bytes=1000)
-        leader.log.reconfigure(config)
-        follower.log.reconfigure(config)
-        lead(leader, 1)
-        for hour in range(20):
-            when_ms = NOW_MS - 3_600_000 * (50 - hour)
-            leader.append_as_leader(batch(b"x" * 300, timestamp_ms=0), acks_all=False, now_wall_ms=when_ms, now_ms=0)
-            flush(leader)
-        pair = Pair([leader], [follower])
-        await pair.run(pair.equal)
-        theirs = [leader.log.append_times(offset) for offset in range(20)]
-        assert [follower.log.append_times(offset) for offset in range(20)] == theirs
-        assert len(set(theirs)) > 5
-
-    simulate(run())
+    leader, follower = replica(1), replica(2)
+    config = LogConfig(segment_bytes=1000)
+    leader.log.reconfigure(config)
+    follower.log.reconfigure(config)
+    lead(leader, 1)
+    for hour in range(20):
+        when_ms = NOW_MS - 3_600_000 * (50 - hour)
+        leader.append_as_leader(batch(b"x" * 300, timestamp_ms=0), acks_all=False, now_wall_ms=when_ms, now_ms=0)
+        flush(leader)
+    pair = Pair([leader], [follower])
+    await pair.run(pair.equal)
+    theirs = [leader.log.append_times(offset) for offset in range(20)]
+    assert [follower.log.append_times(offset) for offset in range(20)] == theirs
+    assert len(set(theirs)) > 5
 
 
 @pytest.mark.parametrize("more", [b"", b"later"])
-def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -> None:
+async def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: bytes) -> None:
     """KAFKA-6975: DeleteRecords works on records, but replication works on batches."""
 
-    async def run() -> None:
-        on, leader = disk(), replica(1)
-        lead(leader, 1)
-        append(leader, *(b"%d" % number for number in range(10)))
-        leader.log.advance_local_start(5)
-        if more:
-            append(leader, more)
-        pair = Pair([leader], [replica(2, on=on)])
-        await pair.run(pair.equal)
-        follower = pair.followers[0]
-        assert values_of(follower.log) == values_of(leader.log)
-        assert follower.log.local_start_offset == 5
-        for epoch in range(3):
-            end = leader.log.end_offset_for_epoch(epoch)
-            assert follower.log.end_offset_for_epoch(epoch) == end
-        await follower.log.close_log()
-        log = PartitionLog.open(on, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
-        again = Partition(follower.identity, "t", log, 2)
-        append(leader, b"after its restart")
-        pair = Pair([leader], [again])
-        await pair.run(pair.equal)
-        assert again.log.local_start_offset == 5
-
-    simulate(run())
+    on, leader = disk(), replica(1)
+    lead(leader, 1)
+    append(leader, *(b"%d" % number for number in range(10)))
+    leader.log.advance_local_start(5)
+    if more:
+        append(leader, more)
+    pair = Pair([leader], [replica(2, on=on)])
+    await pair.run(pair.equal)
+    follower = pair.followers[0]
+    assert values_of(follower.log) == values_of(leader.log)
+    assert follower.log.local_start_offset == 5
+    for epoch in range(3):
+        end = leader.log.end_offset_for_epoch(epoch)
+        assert follower.log.end_offset_for_epoch(epoch) == end
+    await follower.log.close_log()
+    log = PartitionLog.open(on, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
+    again = Partition(follower.identity, "t", log, 2)
+    append(leader, b"after its restart")
+    pair = Pair([leader], [again])
+    await pair.run(pair.equal)
+    assert again.log.local_start_offset == 5
 
 
 @pytest.mark.parametrize("deleted", [0, 1, 2, 3, 7, 9])
-def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted: int) -> None:
+async def test_a_replica_knows_the_producers_of_records_that_are_deleted(deleted: int) -> None:
     """Producers continue after a reassignment: the new replica knows them all, and does not append their retries."""
 
-    async def run() -> None:
-        leader, follower = replica(1), replica(2)
-        lead(leader, 1)
-        batches = [
-            batch(b"a", b"b", b"c", producer_id=producer, base_sequence=sequence)
-            for producer, sequence in ((1, 0), (2, 0), (1, 3))
-        ]
-        for each in batches:
-            leader.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
-            flush(leader)
-        leader.log.advance_local_start(deleted)
-        pair = Pair([leader], [follower])
+    leader, follower = replica(1), replica(2)
+    lead(leader, 1)
+    batches = [
+        batch(b"a", b"b", b"c", producer_id=producer, base_sequence=sequence)
+        for producer, sequence in ((1, 0), (2, 0), (1, 3))
+    ]
+    for each in batches:
+        leader.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+        flush(leader)
+    leader.log.advance_local_start(deleted)
+    pair = Pair([leader], [follower])
 
-        async def work() -> None:
-            await until(lambda: follower.log.log_end_offset == 9, 1.0, "the whole log")
+    async def work() -> None:
+        await until(lambda: follower.log.log_end_offset == 9, 1.0, "the whole log")
 
-        await pair.run(work)
-        assert follower.log.producers_before(9).view() == leader.log.producers_before(9).view()
-        lead(follower, 2, node_id=2)
-        for base, each in zip((0, 3, 6), batches, strict=True):
-            again = follower.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
-            assert (again.base_offset, follower.log.log_end_offset) == (base, 9)
-
-    simulate(run())
+    await pair.run(work)
+    assert follower.log.producers_before(9).view() == leader.log.producers_before(9).view()
+    lead(follower, 2, node_id=2)
+    for base, each in zip((0, 3, 6), batches, strict=True):
+        again = follower.append_as_leader(each, acks_all=False, now_wall_ms=NOW_MS, now_ms=0)
+        assert (again.base_offset, follower.log.log_end_offset) == (base, 9)
 
 
-def test_a_new_log_start_is_replicated_without_new_records() -> None:
-    async def run() -> None:
-        pair = Pair([replica(1)], [replica(2)])
-        leader, follower = pair.leaders[0], pair.followers[0]
-        lead(leader, 1)
+async def test_a_new_log_start_is_replicated_without_new_records() -> None:
+    pair = Pair([replica(1)], [replica(2)])
+    leader, follower = pair.leaders[0], pair.followers[0]
+    lead(leader, 1)
 
-        async def work() -> None:
-            append(leader, b"a", b"b", b"c")
-            await pair.equal()
-            leader.advance_local_start(2)
-            await until(lambda: follower.log.local_start_offset == 2, 1.0, "the new log start")
+    async def work() -> None:
+        append(leader, b"a", b"b", b"c")
+        await pair.equal()
+        leader.advance_local_start(2)
+        await until(lambda: follower.log.local_start_offset == 2, 1.0, "the new log start")
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)
 
 
 def test_the_follower_never_claims_more_than_it_holds() -> None:
@@ -325,74 +300,65 @@ def test_the_follower_never_claims_more_than_it_holds() -> None:
     assert follower.high_watermark == 0
 
 
-def test_a_frame_that_could_not_be_appended_leaves_no_hole() -> None:
+async def test_a_frame_that_could_not_be_appended_leaves_no_hole() -> None:
     """S7: later frames of the same subscription are dropped, and everything is fetched again afterwards."""
 
-    async def run() -> None:
-        full = DiskGuard(disk())
-        pair = Pair([replica(1)], [replica(2, guard=full)])
-        leader, follower = pair.leaders[0], pair.followers[0]
-        lead(leader, 1)
+    full = DiskGuard(disk())
+    pair = Pair([replica(1)], [replica(2, guard=full)])
+    leader, follower = pair.leaders[0], pair.followers[0]
+    lead(leader, 1)
 
-        async def work() -> None:
-            append(leader, b"a")
-            await pair.equal()
-            full.full = True
-            append(leader, b"b")
-            await asyncio.sleep(0.01)
-            full.full = False
-            append(leader, b"c")
-            await asyncio.sleep(0.01)
-            assert follower.log.log_end_offset == 1
-            assert follower.offline is None
-            await pair.equal()
-            assert follower.log.log_end_offset == 3
+    async def work() -> None:
+        append(leader, b"a")
+        await pair.equal()
+        full.full = True
+        append(leader, b"b")
+        await asyncio.sleep(0.01)
+        full.full = False
+        append(leader, b"c")
+        await asyncio.sleep(0.01)
+        assert follower.log.log_end_offset == 1
+        assert follower.offline is None
+        await pair.equal()
+        assert follower.log.log_end_offset == 3
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)
 
 
-def test_a_follower_with_a_full_disk_says_so_and_comes_back_only_when_there_is_room() -> None:
+async def test_a_follower_with_a_full_disk_says_so_and_comes_back_only_when_there_is_room() -> None:
     """S7: the leader need not wait for `replica.lag.time.max.ms` to know."""
 
-    async def run() -> None:
-        full = DiskGuard(disk())
-        pair = Pair([replica(1)], [replica(2, guard=full)])
-        leader = pair.leaders[0]
-        state = lead(leader, 1, min_isr=1)
+    full = DiskGuard(disk())
+    pair = Pair([replica(1)], [replica(2, guard=full)])
+    leader = pair.leaders[0]
+    state = lead(leader, 1, min_isr=1)
 
-        async def work() -> None:
-            append(leader, b"a")
-            await pair.equal()
-            assert pair.led.stuck == []
-            full.full = True
-            append(leader, b"b")
-            await until(lambda: pair.led.stuck == [leader], 0.1, "word of the full disk")
-            assert state.without_room(frozenset()) == {2}
-            await asyncio.sleep(10)
-            assert pair.led.stuck == [leader], "it has not come back to be stuck again"
-            full.full = False
-            await pair.equal()
-            assert state.without_room(frozenset()) == frozenset()
+    async def work() -> None:
+        append(leader, b"a")
+        await pair.equal()
+        assert pair.led.stuck == []
+        full.full = True
+        append(leader, b"b")
+        await until(lambda: pair.led.stuck == [leader], 0.1, "word of the full disk")
+        assert state.without_room(frozenset()) == {2}
+        await asyncio.sleep(10)
+        assert pair.led.stuck == [leader], "it has not come back to be stuck again"
+        full.full = False
+        await pair.equal()
+        assert state.without_room(frozenset()) == frozenset()
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)
 
 
-def test_many_partitions_share_a_frame_and_all_arrive() -> None:
-    async def run() -> None:
-        count = 50
-        pair = Pair([replica(1, index) for index in range(count)], [replica(2, index) for index in range(count)])
-        for each in pair.leaders:
-            lead(each, 1)
-            append(each, b"x" * 100)
-        await pair.run(pair.equal)
-        assert pair.pipes is not None
-        assert pair.pipes[0].frames < count / 5
-
-    simulate(run())
+async def test_many_partitions_share_a_frame_and_all_arrive() -> None:
+    count = 50
+    pair = Pair([replica(1, index) for index in range(count)], [replica(2, index) for index in range(count)])
+    for each in pair.leaders:
+        lead(each, 1)
+        append(each, b"x" * 100)
+    await pair.run(pair.equal)
+    assert pair.pipes is not None
+    assert pair.pipes[0].frames < count / 5
 
 
 def test_a_partition_that_cannot_be_sent_does_not_block_others(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -453,32 +419,26 @@ def test_a_slow_truncation_does_not_block_other_partitions(monkeypatch: pytest.M
     simulate(run())
 
 
-def test_the_send_window_advances_as_a_follower_appends() -> None:
-    async def run() -> None:
-        pair = Pair([replica(1)], [replica(2)])
-        lead(pair.leaders[0], 1)
-        for _ in range(3 * frames.WINDOW_BYTES // 200_000):
-            append(pair.leaders[0], b"x" * 200_000)
-        await pair.run(pair.equal)
-
-    simulate(run())
+async def test_the_send_window_advances_as_a_follower_appends() -> None:
+    pair = Pair([replica(1)], [replica(2)])
+    lead(pair.leaders[0], 1)
+    for _ in range(3 * frames.WINDOW_BYTES // 200_000):
+        append(pair.leaders[0], b"x" * 200_000)
+    await pair.run(pair.equal)
 
 
-def test_garbage_and_broken_streams_make_the_follower_begin_again() -> None:
-    async def run() -> None:
-        pair = Pair([replica(1)], [replica(2)])
-        lead(pair.leaders[0], 1)
+async def test_garbage_and_broken_streams_make_the_follower_begin_again() -> None:
+    pair = Pair([replica(1)], [replica(2)])
+    lead(pair.leaders[0], 1)
 
-        async def work() -> None:
-            append(pair.leaders[0], b"a")
+    async def work() -> None:
+        append(pair.leaders[0], b"a")
+        await pair.equal()
+        for frame in (b"\xff", b"end"):
+            assert pair.pipes is not None
+            pair.pipes[1].into.put_nowait(frame)
+            append(pair.leaders[0], b"b")
             await pair.equal()
-            for frame in (b"\xff", b"end"):
-                assert pair.pipes is not None
-                pair.pipes[1].into.put_nowait(frame)
-                append(pair.leaders[0], b"b")
-                await pair.equal()
-            assert pair.streams == 3
+        assert pair.streams == 3
 
-        await pair.run(work)
-
-    simulate(run())
+    await pair.run(work)

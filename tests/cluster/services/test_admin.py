@@ -16,7 +16,6 @@ from ottla.kraft.metadata.records import ConfigResource, ResourceType
 from ottla.kraft.metadata.replies import ProducerIdBlock, Reply
 from ottla.kraft.metadata.requests import AllocateProducerIds
 from ottla.kraft.metadata_cache import MetadataCache
-from ottla.lab.loop import simulate
 
 COUNT = 3
 
@@ -67,19 +66,17 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
             admin.configs(ConfigResource(kind, ""))
 
 
-def test_concurrent_requests_get_unique_producer_ids() -> None:
+@pytest.mark.virtual_time
+async def test_concurrent_requests_get_unique_producer_ids() -> None:
     """G4: two producers with the same id would have their records treated as duplicates."""
 
-    async def run() -> None:
-        controller = Controller()
-        me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
-        ids = ProducerIdManager(controller, me)  # type: ignore[arg-type]
-        given = await asyncio.gather(*(ids.next(None) for _ in range(4)))
-        given += [await ids.next(None) for _ in range(20)]
-        assert len(set(given)) == len(given)
-        assert max(given) < controller.blocks * COUNT
-
-    simulate(run())
+    controller = Controller()
+    me: Any = SimpleNamespace(node_id=1, broker_epoch=5)
+    ids = ProducerIdManager(controller, me)  # type: ignore[arg-type]
+    given = await asyncio.gather(*(ids.next(None) for _ in range(4)))
+    given += [await ids.next(None) for _ in range(20)]
+    assert len(set(given)) == len(given)
+    assert max(given) < controller.blocks * COUNT
 
 
 def test_a_config_file_applies_to_its_own_node() -> None:

@@ -28,6 +28,8 @@ from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, run
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
+
 
 def leading(index: int = 0, *sizes: int) -> Partition:
     """A partition of one batch for each size, all committed."""
@@ -83,19 +85,16 @@ def test_an_empty_fetch_waits_for_its_max_wait() -> None:
     assert took_s == pytest.approx(0.5)
 
 
-def test_the_wait_ends_when_there_is_enough() -> None:
-    async def run() -> None:
-        partition = leading()
-        loop = asyncio.get_running_loop()
-        for index in range(10):
-            loop.call_later(0.1 * (index + 1), append, partition, b"x" * 100)
-        began_s = loop.time()
-        found = await handler(partition).fetch(ANYBODY, [at(0)], max_wait_s=5.0, min_bytes=350, max_bytes=1 << 20)
-        assert len(found[0].batches) >= 350
-        assert loop.time() - began_s == pytest.approx(0.3)
-        assert not len(partition.on_commit)
-
-    simulate(run())
+async def test_the_wait_ends_when_there_is_enough() -> None:
+    partition = leading()
+    loop = asyncio.get_running_loop()
+    for index in range(10):
+        loop.call_later(0.1 * (index + 1), append, partition, b"x" * 100)
+    began_s = loop.time()
+    found = await handler(partition).fetch(ANYBODY, [at(0)], max_wait_s=5.0, min_bytes=350, max_bytes=1 << 20)
+    assert len(found[0].batches) >= 350
+    assert loop.time() - began_s == pytest.approx(0.3)
+    assert not len(partition.on_commit)
 
 
 def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
@@ -137,29 +136,26 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     simulate(run())
 
 
-def test_a_waiting_fetch_rereads_only_changed_partitions() -> None:
-    async def run() -> None:
-        partitions = [leading(index) for index in range(50)]
-        read: list[int] = []
+async def test_a_waiting_fetch_rereads_only_changed_partitions() -> None:
+    partitions = [leading(index) for index in range(50)]
+    read: list[int] = []
 
-        class Counting(FetchService):
-            def read(self, caller: Caller, request: FetchPosition, max_bytes: int, **how: Any) -> Fetched:
-                read.append(request.partition)
-                return super().read(caller, request, max_bytes, **how)
+    class Counting(FetchService):
+        def read(self, caller: Caller, request: FetchPosition, max_bytes: int, **how: Any) -> Fetched:
+            read.append(request.partition)
+            return super().read(caller, request, max_bytes, **how)
 
-        harness = Counting(Served(lookup(*partitions)))
-        loop = asyncio.get_running_loop()
-        for turn in (1, 2, 3):
-            loop.call_later(0.1 * turn, append, partitions[7], b"x" * 100)
-        loop.call_later(0.25, append, partitions[9], b"x" * 100)
-        found = await harness.fetch(
-            ANYBODY, [at(0, index) for index in range(50)], max_wait_s=5.0, min_bytes=600, max_bytes=1000
-        )
-        assert read == [*range(50), 7, 7, 9, 7]
-        assert [each.next_offset for each in found if each.next_offset] == [3, 1]
-        assert sum(len(each.on_commit) for each in partitions) == 0
-
-    simulate(run())
+    harness = Counting(Served(lookup(*partitions)))
+    loop = asyncio.get_running_loop()
+    for turn in (1, 2, 3):
+        loop.call_later(0.1 * turn, append, partitions[7], b"x" * 100)
+    loop.call_later(0.25, append, partitions[9], b"x" * 100)
+    found = await harness.fetch(
+        ANYBODY, [at(0, index) for index in range(50)], max_wait_s=5.0, min_bytes=600, max_bytes=1000
+    )
+    assert read == [*range(50), 7, 7, 9, 7]
+    assert [each.next_offset for each in found if each.next_offset] == [3, 1]
+    assert sum(len(each.on_commit) for each in partitions) == 0
 
 
 def test_a_batch_larger_than_every_limit_still_comes() -> None:
@@ -181,17 +177,14 @@ def test_an_error_ends_the_wait_at_once() -> None:
     assert took_s == 0
 
 
-def test_a_lost_leadership_ends_the_wait() -> None:
-    async def run() -> None:
-        partition = leading()
-        loop = asyncio.get_running_loop()
-        loop.call_later(0.2, partition.become_follower, 2, 2)
-        began_s = loop.time()
-        found = await handler(partition).fetch(ANYBODY, [at(0)], max_wait_s=5.0, min_bytes=1, max_bytes=100)
-        assert isinstance(found[0].error, NotLeaderOrFollowerError)
-        assert loop.time() - began_s == pytest.approx(0.2)
-
-    simulate(run())
+async def test_a_lost_leadership_ends_the_wait() -> None:
+    partition = leading()
+    loop = asyncio.get_running_loop()
+    loop.call_later(0.2, partition.become_follower, 2, 2)
+    began_s = loop.time()
+    found = await handler(partition).fetch(ANYBODY, [at(0)], max_wait_s=5.0, min_bytes=1, max_bytes=100)
+    assert isinstance(found[0].error, NotLeaderOrFollowerError)
+    assert loop.time() - began_s == pytest.approx(0.2)
 
 
 def test_an_old_epoch_is_fenced() -> None:
@@ -200,23 +193,20 @@ def test_an_old_epoch_is_fenced() -> None:
     assert isinstance(found[0].error, FencedLeaderEpochError)
 
 
-def test_a_fetch_waits_for_an_unknown_epoch() -> None:
+async def test_a_fetch_waits_for_an_unknown_epoch() -> None:
     """librdkafka backs off for half a second on this error. It may learn of a new leader before the leader does."""
 
-    async def run() -> None:
-        for reader in (FROM_LEADER, ANY_REPLICA):
-            partition = following(10, committed=1)
-            loop = asyncio.get_running_loop()
-            loop.call_later(0.1, partition.follower_saw, 1)
-            loop.call_later(0.2, lead, partition, 4)
-            began_s = loop.time()
-            found = await handler(partition).fetch(
-                ANYBODY, [at(0, epoch=4)], max_wait_s=5.0, min_bytes=1, max_bytes=100, reader=reader
-            )
-            assert (found[0].error, found[0].next_offset) == (None, 1)
-            assert loop.time() - began_s == pytest.approx(0.2)
-
-    simulate(run())
+    for reader in (FROM_LEADER, ANY_REPLICA):
+        partition = following(10, committed=1)
+        loop = asyncio.get_running_loop()
+        loop.call_later(0.1, partition.follower_saw, 1)
+        loop.call_later(0.2, lead, partition, 4)
+        began_s = loop.time()
+        found = await handler(partition).fetch(
+            ANYBODY, [at(0, epoch=4)], max_wait_s=5.0, min_bytes=1, max_bytes=100, reader=reader
+        )
+        assert (found[0].error, found[0].next_offset) == (None, 1)
+        assert loop.time() - began_s == pytest.approx(0.2)
 
 
 def test_an_epoch_that_stays_unknown_is_an_error() -> None:
@@ -311,19 +301,16 @@ def test_a_follower_compares_epochs() -> None:
     assert isinstance(fetch_nearby(partition, at(0, epoch=4))[0].error, UnknownLeaderEpochError)
 
 
-def test_a_follower_wakes_its_readers_when_it_hears_of_the_high_watermark() -> None:
-    async def run() -> None:
-        partition = following(10, 10, committed=1)
-        loop = asyncio.get_running_loop()
-        loop.call_later(0.2, partition.follower_saw, 2)
-        began_s = loop.time()
-        found = await handler(partition).fetch(
-            ANYBODY, [at(1)], max_wait_s=5.0, min_bytes=1, max_bytes=100, reader=ANY_REPLICA
-        )
-        assert found[0].next_offset == 2
-        assert loop.time() - began_s == pytest.approx(0.2)
-
-    simulate(run())
+async def test_a_follower_wakes_its_readers_when_it_hears_of_the_high_watermark() -> None:
+    partition = following(10, 10, committed=1)
+    loop = asyncio.get_running_loop()
+    loop.call_later(0.2, partition.follower_saw, 2)
+    began_s = loop.time()
+    found = await handler(partition).fetch(
+        ANYBODY, [at(1)], max_wait_s=5.0, min_bytes=1, max_bytes=100, reader=ANY_REPLICA
+    )
+    assert found[0].next_offset == 2
+    assert loop.time() - began_s == pytest.approx(0.2)
 
 
 def test_a_leader_sends_a_reader_to_its_rack_at_once() -> None:

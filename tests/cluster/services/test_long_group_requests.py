@@ -3,6 +3,8 @@
 from typing import Any
 from unittest.mock import AsyncMock
 
+import pytest
+
 from ottla.cluster.coordination.errors import NotCoordinatorError
 from ottla.cluster.coordination.state_machine import CoordinatorRequest
 from ottla.cluster.groups.coordinator import Coordinator
@@ -85,26 +87,22 @@ def test_a_rejected_chunk_fails_the_remaining_ones() -> None:
     assert codes == [ErrorCode.NONE] * A_PART + [ErrorCode.NOT_COORDINATOR] * (MANY - A_PART)
 
 
-def test_offsets_are_deleted_in_chunks() -> None:
-    async def run() -> None:
-        node = Node()
-        await node.commit()
-        node.steps.clear()
-        wanted = [OffsetPartition("t", each) for each in range(MANY)]
-        outcome = await node.handler.delete_offsets(ANYBODY, G, wanted)
-        assert outcome == dict.fromkeys(wanted)
-        assert node.steps == PARTS
-        assert node.handler.positions(ANYBODY, G, None) == {}
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_offsets_are_deleted_in_chunks() -> None:
+    node = Node()
+    await node.commit()
+    node.steps.clear()
+    wanted = [OffsetPartition("t", each) for each in range(MANY)]
+    outcome = await node.handler.delete_offsets(ANYBODY, G, wanted)
+    assert outcome == dict.fromkeys(wanted)
+    assert node.steps == PARTS
+    assert node.handler.positions(ANYBODY, G, None) == {}
 
 
-def test_members_are_removed_in_chunks_and_reported_in_order() -> None:
-    async def run() -> None:
-        node = Node()
-        members = tuple(MemberIdentity(member_id=f"m{each}") for each in range(MANY))
-        answer = await node.handler.leave(ANYBODY, LeaveGroupRequest(group_id=G, members=members))
-        assert [each.member_id for each in answer.members] == [each.member_id for each in members]
-        assert node.steps == PARTS
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_members_are_removed_in_chunks_and_reported_in_order() -> None:
+    node = Node()
+    members = tuple(MemberIdentity(member_id=f"m{each}") for each in range(MANY))
+    answer = await node.handler.leave(ANYBODY, LeaveGroupRequest(group_id=G, members=members))
+    assert [each.member_id for each in answer.members] == [each.member_id for each in members]
+    assert node.steps == PARTS

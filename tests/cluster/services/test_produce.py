@@ -66,43 +66,37 @@ def sequenced(number: int) -> bytes:
     return batch(b"%d" % number, producer_id=1, base_sequence=number)
 
 
-def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> None:
-    async def run() -> None:
-        partition = leading(alone=True)
-        produce = handler(partition)
-        begun = [send(produce, sequenced(number)) for number in range(5)]
-        flush(partition)
-        for each in reversed(begun):
-            await ProduceService.wait_for_replicas([each], 1.0)
-        assert [each.base_offset for each in begun] == [0, 1, 2, 3, 4]
-        assert all(each.error is None for each in begun)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_pipelined_requests_are_appended_in_the_order_in_which_they_began() -> None:
+    partition = leading(alone=True)
+    produce = handler(partition)
+    begun = [send(produce, sequenced(number)) for number in range(5)]
+    flush(partition)
+    for each in reversed(begun):
+        await ProduceService.wait_for_replicas([each], 1.0)
+    assert [each.base_offset for each in begun] == [0, 1, 2, 3, 4]
+    assert all(each.error is None for each in begun)
 
 
 @pytest.mark.parametrize("topic", INTERNAL_TOPICS)
-def test_only_coordinators_write_to_the_offsets_topic(topic: str) -> None:
+@pytest.mark.virtual_time
+async def test_only_coordinators_write_to_the_offsets_topic(topic: str) -> None:
     """A client could change the offsets of other groups, or write a record that no coordinator can read."""
 
-    async def run() -> None:
-        partition = leading(alone=True)
-        partition.topic = topic
-        sent = send(handler(partition), batch(b"a position"), topic=topic)
-        assert isinstance(sent.error, InternalTopicError)
-        assert sent.error.code == ErrorCode.INVALID_TOPIC_EXCEPTION
-        assert partition.log.log_end_offset == 0
-
-    simulate(run())
+    partition = leading(alone=True)
+    partition.topic = topic
+    sent = send(handler(partition), batch(b"a position"), topic=topic)
+    assert isinstance(sent.error, InternalTopicError)
+    assert sent.error.code == ErrorCode.INVALID_TOPIC_EXCEPTION
+    assert partition.log.log_end_offset == 0
 
 
-def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
-    async def run() -> None:
-        produce = LapsingLeader().produce
-        send(produce, sequenced(0))
-        assert isinstance(send(produce, sequenced(2)).error, OutOfOrderSequenceError)
-        assert send(produce, sequenced(1)).base_offset == 1
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_gap_in_the_sequence_is_refused_and_does_not_shift_the_next() -> None:
+    produce = LapsingLeader().produce
+    send(produce, sequenced(0))
+    assert isinstance(send(produce, sequenced(2)).error, OutOfOrderSequenceError)
+    assert send(produce, sequenced(1)).base_offset == 1
 
 
 class LapsingLeader:
@@ -195,18 +189,16 @@ def test_a_broker_remembers_a_limited_number_of_failed_batches(monkeypatch: pyte
     assert leader.error_of(2, connection=1) is OutOfOrderSequenceError
 
 
-def test_a_batch_that_was_truncated_between_two_leaderships_is_not_reported_as_a_gap() -> None:
-    async def run() -> None:
-        partition = leading()
-        produce = handler(partition)
-        results = [send(produce, sequenced(number)) for number in (0, 1)]
-        partition.become_follower(2, 2)
-        await ProduceService.wait_for_replicas(results, 1.0)
-        partition.truncate(1)
-        lead(partition, 3, isr=(1, 2), min_isr=2)
-        assert isinstance(send(produce, sequenced(2)).error, EarlierBatchFailedError)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_batch_that_was_truncated_between_two_leaderships_is_not_reported_as_a_gap() -> None:
+    partition = leading()
+    produce = handler(partition)
+    results = [send(produce, sequenced(number)) for number in (0, 1)]
+    partition.become_follower(2, 2)
+    await ProduceService.wait_for_replicas(results, 1.0)
+    partition.truncate(1)
+    lead(partition, 3, isr=(1, 2), min_isr=2)
+    assert isinstance(send(produce, sequenced(2)).error, EarlierBatchFailedError)
 
 
 def test_a_batch_after_a_refused_one_gets_the_same_error_while_the_cause_lasts() -> None:
@@ -217,28 +209,24 @@ def test_a_batch_after_a_refused_one_gets_the_same_error_while_the_cause_lasts()
 
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER])
-def test_only_acks_all_waits_for_replicas(acks: int) -> None:
-    async def run() -> None:
-        produced = send(handler(leading()), batch(), acks)
-        await ProduceService.wait_for_replicas([produced], 0.0)
-        assert produced.error is None
-        assert produced.base_offset == 0
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_only_acks_all_waits_for_replicas(acks: int) -> None:
+    produced = send(handler(leading()), batch(), acks)
+    await ProduceService.wait_for_replicas([produced], 0.0)
+    assert produced.error is None
+    assert produced.base_offset == 0
 
 
 @pytest.mark.parametrize("acks", [ACKS_NONE, ACKS_LEADER, ACKS_ALL])
-def test_an_append_requests_a_flush(acks: int) -> None:
+@pytest.mark.virtual_time
+async def test_an_append_requests_a_flush(acks: int) -> None:
     """S5: this holds for every acks value, because followers and later leaders rely on the flush."""
 
-    async def run() -> None:
-        partition = leading()
-        served = Served(lambda _topic, _index: partition)
-        to = ProduceService(served, SetClock())
-        send(to, batch(), acks)
-        assert served.flushed == [partition]
-
-    simulate(run())
+    partition = leading()
+    served = Served(lambda _topic, _index: partition)
+    to = ProduceService(served, SetClock())
+    send(to, batch(), acks)
+    assert served.flushed == [partition]
 
 
 @pytest.mark.parametrize("acks", [-2, 2, 100])
@@ -248,78 +236,70 @@ def test_other_acks_are_refused_and_nothing_is_appended(acks: int) -> None:
     assert partition.log.log_end_offset == 0
 
 
-def test_silent_replicas_mean_a_timeout_and_no_offset() -> None:
+@pytest.mark.virtual_time
+async def test_silent_replicas_mean_a_timeout_and_no_offset() -> None:
     """The records may still be committed: the client must not believe that they are not."""
 
-    async def run() -> None:
-        partition = leading()
-        produced = send(handler(partition), batch())
-        began_s = asyncio.get_running_loop().time()
-        await ProduceService.wait_for_replicas([produced], 0.5)
-        assert asyncio.get_running_loop().time() - began_s == pytest.approx(0.5)
-        assert isinstance(produced.error, ReplicasTimedOutError)
-        assert produced.base_offset == -1
-        assert partition.log.log_end_offset == 1
-
-    simulate(run())
+    partition = leading()
+    produced = send(handler(partition), batch())
+    began_s = asyncio.get_running_loop().time()
+    await ProduceService.wait_for_replicas([produced], 0.5)
+    assert asyncio.get_running_loop().time() - began_s == pytest.approx(0.5)
+    assert isinstance(produced.error, ReplicasTimedOutError)
+    assert produced.base_offset == -1
+    assert partition.log.log_end_offset == 1
 
 
-def test_a_lost_leadership_is_told_at_once() -> None:
-    async def run() -> None:
-        partition = leading()
-        produced = send(handler(partition), batch())
-        asyncio.get_running_loop().call_later(0.1, partition.become_follower, 2, 2)
-        await ProduceService.wait_for_replicas([produced], 10.0)
-        assert isinstance(produced.error, NotLeaderOrFollowerError)
-        assert asyncio.get_running_loop().time() < 1001
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_lost_leadership_is_told_at_once() -> None:
+    partition = leading()
+    produced = send(handler(partition), batch())
+    asyncio.get_running_loop().call_later(0.1, partition.become_follower, 2, 2)
+    await ProduceService.wait_for_replicas([produced], 10.0)
+    assert isinstance(produced.error, NotLeaderOrFollowerError)
+    assert asyncio.get_running_loop().time() < 1001
 
 
-def test_each_partition_has_its_own_outcome() -> None:
-    async def run() -> None:
-        good, small = leading(alone=True), replica(1, 1)
-        lead(small, 1, isr=(1,))
-        results = handler(good, small).append_records(
-            ANYBODY,
-            [
-                PartitionBatches("t", 0, batch()),
-                PartitionBatches("t", 1, batch()),
-                PartitionBatches("other", 0, batch()),
-                PartitionBatches("t", 0, b"garbage"),
-            ],
-            ACKS_ALL,
-        )
-        flush(good)
-        await ProduceService.wait_for_replicas(results, 1.0)
-        assert [type(each.error) for each in results] == [
-            type(None),
-            NotEnoughReplicasError,
-            UnknownTopicOrPartitionError,
-            CorruptBatchError,
-        ]
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_each_partition_has_its_own_outcome() -> None:
+    good, small = leading(alone=True), replica(1, 1)
+    lead(small, 1, isr=(1,))
+    results = handler(good, small).append_records(
+        ANYBODY,
+        [
+            PartitionBatches("t", 0, batch()),
+            PartitionBatches("t", 1, batch()),
+            PartitionBatches("other", 0, batch()),
+            PartitionBatches("t", 0, b"garbage"),
+        ],
+        ACKS_ALL,
+    )
+    flush(good)
+    await ProduceService.wait_for_replicas(results, 1.0)
+    assert [type(each.error) for each in results] == [
+        type(None),
+        NotEnoughReplicasError,
+        UnknownTopicOrPartitionError,
+        CorruptBatchError,
+    ]
 
 
-def test_a_disconnect_does_not_cancel_other_waiters() -> None:
+@pytest.mark.virtual_time
+async def test_a_disconnect_does_not_cancel_other_waiters() -> None:
     """A3: when a request is cancelled at its only await, its records stay and other requests are answered."""
 
-    async def run() -> None:
-        partition = leading()
-        produce = handler(partition)
-        leaving, staying = send(produce, batch()), send(produce, batch())
-        task = asyncio.get_running_loop().create_task(ProduceService.wait_for_replicas([leaving], 5.0))
-        await asyncio.sleep(0.01)
-        task.cancel()
-        await asyncio.wait([task])
-        assert task.cancelled()
-        flush(partition)
-        partition.follower_acked(2, 2, broker_epoch=1, now_ms=0)
-        await ProduceService.wait_for_replicas([staying], 1.0)
-        assert staying.error is None
-
-    simulate(run())
+    partition = leading()
+    produce = handler(partition)
+    leaving, staying = send(produce, batch()), send(produce, batch())
+    task = asyncio.get_running_loop().create_task(ProduceService.wait_for_replicas([leaving], 5.0))
+    await asyncio.sleep(0.01)
+    task.cancel()
+    await asyncio.wait([task])
+    assert task.cancelled()
+    flush(partition)
+    partition.follower_acked(2, 2, broker_epoch=1, now_ms=0)
+    await ProduceService.wait_for_replicas([staying], 1.0)
+    assert staying.error is None
 
 
 MANY = batch(*[b""] * LOOKED_INTO_MAX, key=b"k", compression=Compression.ZSTD)
@@ -359,24 +339,21 @@ def test_validating_a_batch_yields_to_other_tasks(data: bytes, config: dict[str,
     assert turns > 3
 
 
-def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
-    async def run() -> None:
-        partition = leading(alone=True)
-        partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
-        produce, keyless = handler(partition), batch(*[b""] * 2000)
-        requests = [
-            PartitionBatches("t", 0, keyless),
-            PartitionBatches("nowhere", 0, keyless),
-            PartitionBatches("t", 0, b"rubbish"),
-            PartitionBatches("t", 0, batch(b"good", key=b"k")),
-        ]
-        assert produce.needs_steps(ANYBODY, requests)
-        in_turn = await produce.append_records_in_steps(ANYBODY, requests, ACKS_LEADER)
-        at_once = produce.append_records(ANYBODY, requests, ACKS_LEADER)
-        assert [type(each.error) for each in in_turn] == [type(each.error) for each in at_once]
-        assert [each.base_offset for each in in_turn] == [-1, -1, -1, 0]
-
-    asyncio.run(run())
+async def test_the_slow_and_fast_paths_return_the_same_errors() -> None:
+    partition = leading(alone=True)
+    partition.log.reconfigure(LogConfig(cleanup_policy="compact"))
+    produce, keyless = handler(partition), batch(*[b""] * 2000)
+    requests = [
+        PartitionBatches("t", 0, keyless),
+        PartitionBatches("nowhere", 0, keyless),
+        PartitionBatches("t", 0, b"rubbish"),
+        PartitionBatches("t", 0, batch(b"good", key=b"k")),
+    ]
+    assert produce.needs_steps(ANYBODY, requests)
+    in_turn = await produce.append_records_in_steps(ANYBODY, requests, ACKS_LEADER)
+    at_once = produce.append_records(ANYBODY, requests, ACKS_LEADER)
+    assert [type(each.error) for each in in_turn] == [type(each.error) for each in at_once]
+    assert [each.base_offset for each in in_turn] == [-1, -1, -1, 0]
 
 
 def test_a_highly_compressed_batch_takes_the_slow_path() -> None:
@@ -401,17 +378,15 @@ def test_a_batch_that_is_not_decoded_takes_the_fast_path(data: bytes) -> None:
     assert not handler(partition).needs_steps(ANYBODY, [PartitionBatches("t", 0, data)])
 
 
-def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> None:
+@pytest.mark.virtual_time
+async def test_records_that_are_committed_as_their_time_is_up_are_answered_once() -> None:
     """asyncio still runs a done callback that is removed just after its future has completed."""
 
-    async def run() -> None:
-        loop = asyncio.get_running_loop()
-        done = loop.create_future()
-        finished: list[float] = []
-        due_s = loop.time() + 1.0
-        loop.call_at(due_s, done.set_result, None)
-        call_when_replicated([Produced("t", 0, done=done)], 1.0, lambda: finished.append(loop.time()))
-        await asyncio.sleep(2.0)
-        assert finished == [due_s]
-
-    simulate(run())
+    loop = asyncio.get_running_loop()
+    done = loop.create_future()
+    finished: list[float] = []
+    due_s = loop.time() + 1.0
+    loop.call_at(due_s, done.set_result, None)
+    call_when_replicated([Produced("t", 0, done=done)], 1.0, lambda: finished.append(loop.time()))
+    await asyncio.sleep(2.0)
+    assert finished == [due_s]

@@ -5,7 +5,6 @@ import asyncio
 import pytest
 
 from ottla.cluster.services.send_budget import PRINCIPAL_FACTOR, SMALL_BYTES, TURN_S, SendBudget, UnreadResponsesError
-from ottla.lab.loop import simulate
 
 LIMIT = 16 << 20
 
@@ -27,38 +26,34 @@ def test_at_the_limit_each_connection_gets_one_small_response() -> None:
         budget.reserve("a", 1).resize_or_refuse(1)
 
 
-def test_a_principal_that_reads_nothing_gains_one_response_a_second_with_more_connections() -> None:
-    async def run() -> None:
-        budget, began_s = SendBudget(LIMIT), asyncio.get_running_loop().time()
-        for connection in range(1000):
-            reservation = budget.reserve("a", connection)
-            reservation.resize(1 << 20 if reservation.room_bytes else 0)
-        assert budget.held_bytes == PRINCIPAL_FACTOR * LIMIT + (1 << 20)
-        assert budget.reserve("b", 1000).room_bytes == SMALL_BYTES
-        # Its connections that do read are held up once.
-        for _ in range(100):
-            with budget.reserve("a", "reads") as reservation:
-                await reservation.wait_for_room()
-                reservation.resize(1 << 20)
-        assert asyncio.get_running_loop().time() - began_s == pytest.approx(TURN_S)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_principal_that_reads_nothing_gains_one_response_a_second_with_more_connections() -> None:
+    budget, began_s = SendBudget(LIMIT), asyncio.get_running_loop().time()
+    for connection in range(1000):
+        reservation = budget.reserve("a", connection)
+        reservation.resize(1 << 20 if reservation.room_bytes else 0)
+    assert budget.held_bytes == PRINCIPAL_FACTOR * LIMIT + (1 << 20)
+    assert budget.reserve("b", 1000).room_bytes == SMALL_BYTES
+    # Its connections that do read are held up once.
+    for _ in range(100):
+        with budget.reserve("a", "reads") as reservation:
+            await reservation.wait_for_room()
+            reservation.resize(1 << 20)
+    assert asyncio.get_running_loop().time() - began_s == pytest.approx(TURN_S)
 
 
 @pytest.mark.parametrize("releases", ["own", "other"])
-def test_a_wait_ends_when_there_is_room(releases: str) -> None:
-    async def run() -> None:
-        budget = SendBudget(LIMIT)
-        own, other = budget.reserve("a", 1), budget.reserve("a", 2)
-        own.resize(1)
-        other.resize(LIMIT)
-        async with asyncio.TaskGroup() as tasks:
-            cancelled, waiting = (tasks.create_task(budget.reserve("a", 1).wait_for_room()) for _ in range(2))
-            await asyncio.sleep(1)
-            cancelled.cancel()
-            await asyncio.sleep(1)
-            assert not waiting.done()
-            (own if releases == "own" else other).resize(0)
-        assert not budget._waiting
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_wait_ends_when_there_is_room(releases: str) -> None:
+    budget = SendBudget(LIMIT)
+    own, other = budget.reserve("a", 1), budget.reserve("a", 2)
+    own.resize(1)
+    other.resize(LIMIT)
+    async with asyncio.TaskGroup() as tasks:
+        cancelled, waiting = (tasks.create_task(budget.reserve("a", 1).wait_for_room()) for _ in range(2))
+        await asyncio.sleep(1)
+        cancelled.cancel()
+        await asyncio.sleep(1)
+        assert not waiting.done()
+        (own if releases == "own" else other).resize(0)
+    assert not budget._waiting

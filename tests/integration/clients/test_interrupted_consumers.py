@@ -21,41 +21,38 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalCluster]:
     yield from quick_cluster(tmp_path_factory.mktemp("cluster"))
 
 
-def test_a_cancelled_consumer_commits_only_if_it_was_polling(cluster: LocalCluster) -> None:
+async def test_a_cancelled_consumer_commits_only_if_it_was_polling(cluster: LocalCluster) -> None:
     """Ctrl-C cancels a program's main task, mostly in `poll`."""
 
-    async def run() -> None:
-        topic = group = "cancelled"
-        where = TopicPartition(topic, 0)
-        async with Admin(cluster.bootstrap) as admin:
-            await filled(cluster, admin, topic, partitions=1, records=10)
-        at_work, waiting = asyncio.Event(), asyncio.Event()
+    topic = group = "cancelled"
+    where = TopicPartition(topic, 0)
+    async with Admin(cluster.bootstrap) as admin:
+        await filled(cluster, admin, topic, partitions=1, records=10)
+    at_work, waiting = asyncio.Event(), asyncio.Event()
 
-        async def work() -> None:
-            async with Consumer(cluster.bootstrap, group_id=group, auto_commit_interval_ms=600_000) as consumer:
-                await consumer.subscribe(topic)
-                async for record in consumer:
-                    if record.offset == 9 and not at_work.is_set():
-                        at_work.set()
-                        await asyncio.Event().wait()
-                    if record.offset == 9:
-                        # The consumer polls again before this callback runs.
-                        asyncio.get_running_loop().call_soon(waiting.set)
+    async def work() -> None:
+        async with Consumer(cluster.bootstrap, group_id=group, auto_commit_interval_ms=600_000) as consumer:
+            await consumer.subscribe(topic)
+            async for record in consumer:
+                if record.offset == 9 and not at_work.is_set():
+                    at_work.set()
+                    await asyncio.Event().wait()
+                if record.offset == 9:
+                    # The consumer polls again before this callback runs.
+                    asyncio.get_running_loop().call_soon(waiting.set)
 
-        async def cancelled(when: asyncio.Event) -> int | None:
-            task = asyncio.create_task(work())
-            await when.wait()
-            task.cancel()
-            with pytest.raises(asyncio.CancelledError):
-                await task
-            async with Consumer(cluster.bootstrap, group_id=group) as consumer:
-                found = (await consumer.committed([where]))[where]
-                return found.offset if found is not None else None
+    async def cancelled(when: asyncio.Event) -> int | None:
+        task = asyncio.create_task(work())
+        await when.wait()
+        task.cancel()
+        with pytest.raises(asyncio.CancelledError):
+            await task
+        async with Consumer(cluster.bootstrap, group_id=group) as consumer:
+            found = (await consumer.committed([where]))[where]
+            return found.offset if found is not None else None
 
-        assert await cancelled(at_work) is None
-        assert await cancelled(waiting) == 10
-
-    asyncio.run(run())
+    assert await cancelled(at_work) is None
+    assert await cancelled(waiting) == 10
 
 
 # A process started in the background or by nohup ignores SIGINT, as do its children.

@@ -61,21 +61,18 @@ def test_records_offsets_and_settings_are_there(recorded: LocalCluster) -> None:
     command(recorded, "cluster check --wait 60s")
 
 
-def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
-    async def check() -> None:
-        app = ottla.App("shop", bootstrap=recorded.bootstrap)
-        attempts: dict[int, int] = {}
+async def test_the_app_handles_what_its_earlier_version_had_not_finished(recorded: LocalCluster) -> None:
+    app = ottla.App("shop", bootstrap=recorded.bootstrap)
+    attempts: dict[int, int] = {}
 
-        @app.listen("orders")
-        async def handle(order: int, message: ottla.Message) -> None:
-            attempts[order] = message.attempt
+    @app.listen("orders")
+    async def handle(order: int, message: ottla.Message) -> None:
+        attempts[order] = message.attempt
 
-        redriven = {*contents.DEAD, contents.NEW_VALUE} - {contents.DISCARDED, contents.EDITED}
-        async with app, ottla.DeadLetters("shop", bootstrap=recorded.bootstrap) as dead_letters:
-            before = {contents.UNFINISHED, *contents.RETRIED}
-            await until(lambda: attempts.keys() == before, "the unfinished orders are handled")
-            assert {order: attempts[order] for order in contents.RETRIED} == dict.fromkeys(contents.RETRIED, 2)
-            assert await dead_letters.redrive(await dead_letters.find()) == len(redriven)
-            await until(lambda: attempts.keys() == before | redriven, "the dead letters are handled")
-
-    asyncio.run(check())
+    redriven = {*contents.DEAD, contents.NEW_VALUE} - {contents.DISCARDED, contents.EDITED}
+    async with app, ottla.DeadLetters("shop", bootstrap=recorded.bootstrap) as dead_letters:
+        before = {contents.UNFINISHED, *contents.RETRIED}
+        await until(lambda: attempts.keys() == before, "the unfinished orders are handled")
+        assert {order: attempts[order] for order in contents.RETRIED} == dict.fromkeys(contents.RETRIED, 2)
+        assert await dead_letters.redrive(await dead_letters.find()) == len(redriven)
+        await until(lambda: attempts.keys() == before | redriven, "the dead letters are handled")

@@ -63,34 +63,31 @@ def _kafka_values(topic: str, count: int) -> list[bytes]:
 
 
 @pytest.mark.level("ci")
-def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
-    async def run() -> None:
+async def test_clients_on_both_sides_and_a_node_killed(compose: Compose) -> None:
+    await compose.until("healthy", (1, 2, 3))
+    async with Admin(HOST) as admin, Producer(HOST) as producer:
+        await admin.create_topic("c", partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
+        for number in range(5):
+            await producer.send_and_wait("c", b"%d" % number)
+        inside = ("exec", "-T", "node1", "ottla", "produce", "c", "--bootstrap", INSIDE)
+        await asyncio.to_thread(compose, *inside, stdin=b"5\n6\n")
+        victim = await leader(admin, "c")
+        await asyncio.to_thread(compose, "kill", f"node{victim}")
+        for number in range(7, 12):
+            await producer.send_and_wait("c", b"%d" % number)
+        wanted = [b"%d" % number for number in range(12)]
+        assert await _values(HOST, "c", 12) == wanted
+        assert await asyncio.to_thread(_kafka_values, "c", 12) == wanted
+        other = next(each for each in (1, 2, 3) if each != victim)
+        seen = await asyncio.to_thread(
+            compose,
+            *("exec", "-T", f"node{other}", "ottla", "consume", "c", "--from-beginning", "-e"),
+            *("--bootstrap", INSIDE),
+        )
+        assert seen.split() == wanted
+        await asyncio.to_thread(compose, "up", "-d")
         await compose.until("healthy", (1, 2, 3))
-        async with Admin(HOST) as admin, Producer(HOST) as producer:
-            await admin.create_topic("c", partitions=1, replication_factor=3, configs={"min.insync.replicas": "2"})
-            for number in range(5):
-                await producer.send_and_wait("c", b"%d" % number)
-            inside = ("exec", "-T", "node1", "ottla", "produce", "c", "--bootstrap", INSIDE)
-            await asyncio.to_thread(compose, *inside, stdin=b"5\n6\n")
-            victim = await leader(admin, "c")
-            await asyncio.to_thread(compose, "kill", f"node{victim}")
-            for number in range(7, 12):
-                await producer.send_and_wait("c", b"%d" % number)
-            wanted = [b"%d" % number for number in range(12)]
-            assert await _values(HOST, "c", 12) == wanted
-            assert await asyncio.to_thread(_kafka_values, "c", 12) == wanted
-            other = next(each for each in (1, 2, 3) if each != victim)
-            seen = await asyncio.to_thread(
-                compose,
-                *("exec", "-T", f"node{other}", "ottla", "consume", "c", "--from-beginning", "-e"),
-                *("--bootstrap", INSIDE),
-            )
-            assert seen.split() == wanted
-            await asyncio.to_thread(compose, "up", "-d")
-            await compose.until("healthy", (1, 2, 3))
-            await full_isr(admin, "c")
-
-    asyncio.run(run())
+        await full_isr(admin, "c")
 
 
 def test_one_name_resolves_to_all_nodes(compose: Compose) -> None:
@@ -137,41 +134,35 @@ def test_a_chaos_test_injects_faults_into_containers(compose: Compose, kind: str
     assert "and 1 fault" in done.stdout
 
 
-def test_the_last_of_three_is_called_unhealthy_and_says_why(compose: Compose) -> None:
-    async def run() -> None:
-        await compose.until("healthy", (1, 2, 3))
-        await asyncio.to_thread(compose, "kill", "node1", "node2")
-        await compose.until("unhealthy", (3,))
-        said = await asyncio.to_thread(compose.inspect, 3, "{{json .State.Health.Log}}")
-        assert "nodes 1 and 2 do not answer" in said
-        await asyncio.to_thread(compose, "start", "node1", "node2")
-        await compose.until("healthy", (1, 2, 3))
-
-    asyncio.run(run())
+async def test_the_last_of_three_is_called_unhealthy_and_says_why(compose: Compose) -> None:
+    await compose.until("healthy", (1, 2, 3))
+    await asyncio.to_thread(compose, "kill", "node1", "node2")
+    await compose.until("unhealthy", (3,))
+    said = await asyncio.to_thread(compose.inspect, 3, "{{json .State.Health.Log}}")
+    assert "nodes 1 and 2 do not answer" in said
+    await asyncio.to_thread(compose, "start", "node1", "node2")
+    await compose.until("healthy", (1, 2, 3))
 
 
-def test_one_variable_opens_the_cluster_to_its_network(compose: Compose) -> None:
+async def test_one_variable_opens_the_cluster_to_its_network(compose: Compose) -> None:
     """127.0.0.2 stands for the address by which other machines know this one."""
 
-    async def run() -> None:
-        compose.host = other = "127.0.0.2"
-        try:
-            await asyncio.to_thread(compose, "up", "-d")
-            await compose.until("healthy", (1, 2, 3))
-            bootstrap = f"{other}:19092"
-            async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
-                told = [f"{each.host}:{each.port}" for each in (await admin.describe_cluster()).brokers]
-                assert told == [f"{other}:1909{node}" for node in (1, 2, 3)]
-                await admin.create_topic("open", partitions=1, replication_factor=3)
-                await producer.send_and_wait("open", b"x")
-            facts = confluent_kafka.Consumer({"bootstrap.servers": f"{other}:19293", "group.id": "open"})
-            found = facts.list_topics(timeout=LIMIT_S).brokers.values()
-            facts.close()
-            assert {f"{each.host}:{each.port}" for each in found} == {f"{other}:1929{node}" for node in (1, 2, 3)}
-        finally:
-            compose.host = "127.0.0.1"
-
-    asyncio.run(run())
+    compose.host = other = "127.0.0.2"
+    try:
+        await asyncio.to_thread(compose, "up", "-d")
+        await compose.until("healthy", (1, 2, 3))
+        bootstrap = f"{other}:19092"
+        async with Admin(bootstrap) as admin, Producer(bootstrap) as producer:
+            told = [f"{each.host}:{each.port}" for each in (await admin.describe_cluster()).brokers]
+            assert told == [f"{other}:1909{node}" for node in (1, 2, 3)]
+            await admin.create_topic("open", partitions=1, replication_factor=3)
+            await producer.send_and_wait("open", b"x")
+        facts = confluent_kafka.Consumer({"bootstrap.servers": f"{other}:19293", "group.id": "open"})
+        found = facts.list_topics(timeout=LIMIT_S).brokers.values()
+        facts.close()
+        assert {f"{each.host}:{each.port}" for each in found} == {f"{other}:1929{node}" for node in (1, 2, 3)}
+    finally:
+        compose.host = "127.0.0.1"
 
 
 def test_the_monitoring_file_goes_with_the_other(compose: Compose) -> None:

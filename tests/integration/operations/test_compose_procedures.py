@@ -39,27 +39,24 @@ def moved(tmp_path: Path) -> Compose:
     return Compose(PROJECT, HOST, file)
 
 
-def test_growing_restarts_no_node_and_loses_no_record(compose: Compose) -> None:
+async def test_growing_restarts_no_node_and_loses_no_record(compose: Compose) -> None:
     """Other tests stall this host, so tests/simulation/test_founding.py checks that no producer is interrupted."""
 
-    async def run() -> None:
-        async with working(GRPC, KAFKA) as clients:
-            await asyncio.to_thread(compose, "restart", f"node{await clients.leader()}")
-            await compose.until("healthy", OLD)
-            await clients.wait_for_acks()
-            before = await asyncio.to_thread(_processes, compose)
-            await asyncio.to_thread(compose, "up", "-d", "node4", "node5")
-            await compose.until("healthy", ALL)
-            await clients.wait_for_acks()
-            # As with COMPOSE_PROFILES=five in .env.
-            await asyncio.to_thread(compose, "--profile", "five", "up", "-d")
-            assert await asyncio.to_thread(_processes, compose) == before
-            await asyncio.to_thread(compose.ottla, 5, "cluster check --nodes 5 --wait 60s")
-            await asyncio.to_thread(compose.ottla, 1, "topics reassign --move-off 1 --wait")
-            assert await clients.leader() != 1
-            assert await asyncio.to_thread(_targets) == {f"{HOST}:{19390 + node}" for node in ALL}
-
-    asyncio.run(run())
+    async with working(GRPC, KAFKA) as clients:
+        await asyncio.to_thread(compose, "restart", f"node{await clients.leader()}")
+        await compose.until("healthy", OLD)
+        await clients.wait_for_acks()
+        before = await asyncio.to_thread(_processes, compose)
+        await asyncio.to_thread(compose, "up", "-d", "node4", "node5")
+        await compose.until("healthy", ALL)
+        await clients.wait_for_acks()
+        # As with COMPOSE_PROFILES=five in .env.
+        await asyncio.to_thread(compose, "--profile", "five", "up", "-d")
+        assert await asyncio.to_thread(_processes, compose) == before
+        await asyncio.to_thread(compose.ottla, 5, "cluster check --nodes 5 --wait 60s")
+        await asyncio.to_thread(compose.ottla, 1, "topics reassign --move-off 1 --wait")
+        assert await clients.leader() != 1
+        assert await asyncio.to_thread(_targets) == {f"{HOST}:{19390 + node}" for node in ALL}
 
 
 def _targets() -> set[str]:
@@ -74,24 +71,18 @@ def _processes(compose: Compose) -> list[str]:
     return [compose.inspect(node, "{{.Id}} {{.State.StartedAt}}") for node in OLD]
 
 
-def test_all_nodes_get_new_addresses_at_once(compose: Compose, moved: Compose) -> None:
-    async def run() -> None:
-        async with working(GRPC, KAFKA):
-            await asyncio.to_thread(moved, "up", "-d")
-            await moved.until("healthy", OLD)
-
-    asyncio.run(run())
+async def test_all_nodes_get_new_addresses_at_once(compose: Compose, moved: Compose) -> None:
+    async with working(GRPC, KAFKA):
+        await asyncio.to_thread(moved, "up", "-d")
+        await moved.until("healthy", OLD)
 
 
-def test_a_majority_loses_its_volumes_and_the_survivor_is_recovered(compose: Compose) -> None:
+async def test_a_majority_loses_its_volumes_and_the_survivor_is_recovered(compose: Compose) -> None:
 
-    async def run() -> None:
-        async with working(GRPC, KAFKA):
-            await asyncio.to_thread(_lose_and_recover, compose)
-            await compose.until("healthy", OLD)
-            await asyncio.to_thread(compose.ottla, 1, "cluster check --wait 60s")
-
-    asyncio.run(run())
+    async with working(GRPC, KAFKA):
+        await asyncio.to_thread(_lose_and_recover, compose)
+        await compose.until("healthy", OLD)
+        await asyncio.to_thread(compose.ottla, 1, "cluster check --wait 60s")
 
 
 def _lose_and_recover(compose: Compose) -> None:

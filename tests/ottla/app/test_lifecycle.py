@@ -320,14 +320,12 @@ def test_a_handler_has_a_time_limit(caplog: pytest.LogCaptureFixture) -> None:
     assert "report has been running for 0.01 s, its timeout" in caplog.text
 
 
-def test_an_async_handler_is_cancelled_at_its_time_limit() -> None:
-    async def work() -> None:
-        began_s = asyncio.get_running_loop().time()
-        with pytest.raises(HandlerTimeoutError, match="charge did not finish within 30 s"):
-            await limited("charge", asyncio.sleep(100), 30, in_thread=False)
-        assert asyncio.get_running_loop().time() - began_s == pytest.approx(30, abs=0.1)
-
-    simulate(work())
+@pytest.mark.virtual_time
+async def test_an_async_handler_is_cancelled_at_its_time_limit() -> None:
+    began_s = asyncio.get_running_loop().time()
+    with pytest.raises(HandlerTimeoutError, match="charge did not finish within 30 s"):
+        await limited("charge", asyncio.sleep(100), 30, in_thread=False)
+    assert asyncio.get_running_loop().time() - began_s == pytest.approx(30, abs=0.1)
 
 
 def test_a_blocked_event_loop_is_reported_with_its_line(

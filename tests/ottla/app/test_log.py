@@ -149,18 +149,16 @@ class WithoutTopic(Process):
         return await super().topic_id(topic)
 
 
-def test_a_topic_that_does_not_exist_is_reported_after_a_second(caplog: pytest.LogCaptureFixture) -> None:
-    async def work() -> None:
-        harness, app = Harness(1), App("billing")
-        harness.partition("orders", 0)
+@pytest.mark.virtual_time
+async def test_a_topic_that_does_not_exist_is_reported_after_a_second(caplog: pytest.LogCaptureFixture) -> None:
+    harness, app = Harness(1), App("billing")
+    harness.partition("orders", 0)
 
-        @app.listen("orders", "nowhere")
-        async def charge() -> None: ...
+    @app.listen("orders", "nowhere")
+    async def charge() -> None: ...
 
-        await app.serve(WithoutTopic(harness))
-        await asyncio.sleep(2)
-        assert "`ottla topics create nowhere`" in caplog.text
-        assert "create orders" not in caplog.text
-        await app.stop()
-
-    simulate(work())
+    await app.serve(WithoutTopic(harness))
+    await asyncio.sleep(2)
+    assert "`ottla topics create nowhere`" in caplog.text
+    assert "create orders" not in caplog.text
+    await app.stop()

@@ -10,7 +10,6 @@ from ottla.app.lifecycle.blocked_loop import BLOCKED_MAX_S, BlockedLoop
 from ottla.app.lifecycle.health import Health
 from ottla.app.monitoring.metrics import AppReport, HandlerCounts
 from ottla.cli.handlers.worker_pool import WorkerPool, WorkerProcess
-from ottla.lab.loop import simulate
 from ottla.retries.ports import NewRecord
 from ottla.testing import TestApp
 from tests.ottla.app.harness import Harness, Process
@@ -97,22 +96,20 @@ def test_an_app_whose_handler_fails_for_all_keys_is_not_ready() -> None:
         assert value(app, "handler_outage") == value(app, "records_waiting_for_retry") == 0
 
 
-def test_the_lag_counts_records_that_handlers_have_not_finished() -> None:
-    async def work() -> None:
-        harness, app = Harness(1), App("billing")
-        for number in range(20):
-            harness.partition("orders", 0).append(NewRecord(b"%d" % number, b"", ()), 0)
+@pytest.mark.virtual_time
+async def test_the_lag_counts_records_that_handlers_have_not_finished() -> None:
+    harness, app = Harness(1), App("billing")
+    for number in range(20):
+        harness.partition("orders", 0).append(NewRecord(b"%d" % number, b"", ()), 0)
 
-        @app.listen("orders", concurrency=1)
-        async def charge(message: Message) -> None:
-            await asyncio.sleep(10_000 if message.offset == 5 else 0.1)
+    @app.listen("orders", concurrency=1)
+    async def charge(message: Message) -> None:
+        await asyncio.sleep(10_000 if message.offset == 5 else 0.1)
 
-        await app.serve(Process(harness))
-        await asyncio.sleep(30)
-        assert value(app, "partition_lag", topic="orders", partition="0") == 15
-        assert value(app, "records_in_flight") == 1
-
-    simulate(work())
+    await app.serve(Process(harness))
+    await asyncio.sleep(30)
+    assert value(app, "partition_lag", topic="orders", partition="0") == 15
+    assert value(app, "records_in_flight") == 1
 
 
 def test_an_app_is_not_live_after_its_event_loop_was_blocked_for_five_minutes(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,6 +1,5 @@
 """Dead letters are found, changed, sent again and discarded, on a cluster in memory."""
 
-import asyncio
 from collections.abc import Iterator
 
 import pytest
@@ -148,18 +147,15 @@ class StrictCluster(MemoryCluster):
         return await super().start(topic, partition)
 
 
-def test_a_dead_letter_that_no_handler_can_get_stays() -> None:
+async def test_a_dead_letter_that_no_handler_can_get_stays() -> None:
     """The group's dead-letter topic may have records of a topic that no app of the group has read."""
 
-    async def redrive() -> None:
-        cluster = StrictCluster()
-        await cluster.publish("fixer.dead-letters", spring_dead_letter(b"one"))
-        dead_letters = OpenDeadLetters(cluster, "fixer")
-        with pytest.raises(NotRedrivableError, match="no app of group fixer has read orders-0"):
-            await dead_letters.redrive(await dead_letters.find())
-        assert len(await dead_letters.find()) == 1
-
-    asyncio.run(redrive())
+    cluster = StrictCluster()
+    await cluster.publish("fixer.dead-letters", spring_dead_letter(b"one"))
+    dead_letters = OpenDeadLetters(cluster, "fixer")
+    with pytest.raises(NotRedrivableError, match="no app of group fixer has read orders-0"):
+        await dead_letters.redrive(await dead_letters.find())
+    assert len(await dead_letters.find()) == 1
 
 
 def test_a_message_has_the_same_id_and_timestamp_in_each_attempt_and_redrive() -> None:

@@ -14,7 +14,6 @@ from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
 from ottla.client.errors import NoBrokerError
 from ottla.client.records import ConsumerRecord
-from ottla.lab.loop import simulate
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster
 
@@ -97,12 +96,10 @@ def test_ctrl_c_ends_a_command_without_a_traceback(module: str, moment: str) -> 
 
 
 @pytest.mark.parametrize("method", [Admin.describe_group, Admin.coordinator, Admin.group_offsets])
-def test_a_cluster_that_is_down_is_reported_at_once(method: Callable[..., Awaitable[object]]) -> None:
-    async def run() -> None:
-        cluster = SimCluster(1)
-        CHANNELS.set(SimChannels(cluster))
-        with pytest.raises(NoBrokerError):
-            async with asyncio.timeout(0.5):
-                await method(Admin(cluster.address(1)), "billing")
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_cluster_that_is_down_is_reported_at_once(method: Callable[..., Awaitable[object]]) -> None:
+    cluster = SimCluster(1)
+    CHANNELS.set(SimChannels(cluster))
+    with pytest.raises(NoBrokerError):
+        async with asyncio.timeout(0.5):
+            await method(Admin(cluster.address(1)), "billing")

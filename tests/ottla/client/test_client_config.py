@@ -121,17 +121,14 @@ async def guarded(guard: _Guard) -> AsyncIterator[dict[str, str]]:
         await server.stop(None)
 
 
-def test_a_wrong_password_fails_at_once() -> None:
-    async def run() -> None:
-        async with guarded(_Guard("Basic " + base64.b64encode(f"anna:{CANARY}".encode()).decode())) as settings:
-            async with Admin(ClientConfig(settings | ANNA)) as admin:
-                assert await admin.topics() == []
-            wrong = ClientConfig(settings | ANNA | {"sasl.password": "wrong"})
-            for client in (Producer(wrong, max_block_s=2 * LIMIT_S), Consumer(wrong, max_block_s=2 * LIMIT_S)):
-                with pytest.raises(AuthenticationError, match=r"invalid credentials.*check the user"):
-                    await client.start()
-
-    asyncio.run(run())
+async def test_a_wrong_password_fails_at_once() -> None:
+    async with guarded(_Guard("Basic " + base64.b64encode(f"anna:{CANARY}".encode()).decode())) as settings:
+        async with Admin(ClientConfig(settings | ANNA)) as admin:
+            assert await admin.topics() == []
+        wrong = ClientConfig(settings | ANNA | {"sasl.password": "wrong"})
+        for client in (Producer(wrong, max_block_s=2 * LIMIT_S), Consumer(wrong, max_block_s=2 * LIMIT_S)):
+            with pytest.raises(AuthenticationError, match=r"invalid credentials.*check the user"):
+                await client.start()
 
 
 def test_a_renewed_token_is_sent_and_an_invalid_file_is_not(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -46,19 +46,16 @@ def test_stale_metadata_is_used_when_all_nodes_are_cut_off() -> None:
     assert asked(True, True) == (0, 2)
 
 
-def test_the_next_node_is_asked_when_one_shuts_down_during_the_call() -> None:
-    async def run() -> None:
-        view, calls = ClusterView(["127.0.0.1:1", "127.0.0.1:2"]), itertools.count()
+async def test_the_next_node_is_asked_when_one_shuts_down_during_the_call() -> None:
+    view, calls = ClusterView(["127.0.0.1:1", "127.0.0.1:2"]), itertools.count()
 
-        async def answer(_stub: object, _timeout_s: float) -> pb.GetMetadataResponse:
-            if next(calls) == 0:
-                raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata())
-            return pb.GetMetadataResponse(controller_id=2)
+    async def answer(_stub: object, _timeout_s: float) -> pb.GetMetadataResponse:
+        if next(calls) == 0:
+            raise grpc.aio.AioRpcError(grpc.StatusCode.CANCELLED, grpc.aio.Metadata(), grpc.aio.Metadata())
+        return pb.GetMetadataResponse(controller_id=2)
 
-        assert (await view.call(answer)).controller_id == 2
-        await view.close_channels()
-
-    asyncio.run(run())
+    assert (await view.call(answer)).controller_id == 2
+    await view.close_channels()
 
 
 def met(bootstrap: str | None) -> list[str]:

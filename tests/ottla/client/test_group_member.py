@@ -109,88 +109,76 @@ async def _running(coordinator: Coordinator, work: Coroutine[Any, Any, None]) ->
         heartbeats.cancel()
 
 
-def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None:
+async def test_a_commit_with_the_epoch_before_is_made_again_with_the_new_one() -> None:
     """The coordinator may bump a member's epoch at any time; that does not mean that partitions were lost."""
 
-    async def run() -> None:
-        coordinator = Coordinator()
+    coordinator = Coordinator()
 
-        async def work() -> None:
-            await coordinator.reading()
-            coordinator.epoch = 2
-            await coordinator.session.commit(coordinator.session.positions())
-            assert coordinator.committed == [(2, 20)]
+    async def work() -> None:
+        await coordinator.reading()
+        coordinator.epoch = 2
+        await coordinator.session.commit(coordinator.session.positions())
+        assert coordinator.committed == [(2, 20)]
 
-        await _running(coordinator, work())
-
-    asyncio.run(run())
+    await _running(coordinator, work())
 
 
-def test_a_released_partition_is_not_committed_again() -> None:
+async def test_a_released_partition_is_not_committed_again() -> None:
     """The partition's next owner may already have committed a higher offset."""
 
-    async def run() -> None:
-        coordinator = Coordinator()
+    coordinator = Coordinator()
 
-        async def work() -> None:
-            await coordinator.reading()
-            coordinator.epoch, coordinator.assigned = 2, []
-            coordinator.may_answer.clear()
-            offsets = coordinator.session.positions()
-            committing = asyncio.create_task(coordinator.session.commit(offsets))
-            await asyncio.sleep(0)
-            coordinator.member.state.released([WHERE])
-            coordinator.may_answer.set()
-            with pytest.raises(BrokerError) as refused:
-                await committing
-            assert refused.value.code == ErrorCode.STALE_MEMBER_EPOCH
-            assert coordinator.committed == []
+    async def work() -> None:
+        await coordinator.reading()
+        coordinator.epoch, coordinator.assigned = 2, []
+        coordinator.may_answer.clear()
+        offsets = coordinator.session.positions()
+        committing = asyncio.create_task(coordinator.session.commit(offsets))
+        await asyncio.sleep(0)
+        coordinator.member.state.released([WHERE])
+        coordinator.may_answer.set()
+        with pytest.raises(BrokerError) as refused:
+            await committing
+        assert refused.value.code == ErrorCode.STALE_MEMBER_EPOCH
+        assert coordinator.committed == []
 
-        await _running(coordinator, work())
-
-    asyncio.run(run())
+    await _running(coordinator, work())
 
 
-def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> None:
+async def test_a_member_that_leaves_while_it_joins_says_so_after_it_has_joined() -> None:
     """In the opposite order, the other members would wait for its session to time out."""
 
-    async def run() -> None:
-        coordinator = Coordinator()
-        coordinator.may_answer.clear()
+    coordinator = Coordinator()
+    coordinator.may_answer.clear()
 
-        async def work() -> None:
-            await coordinator.session.subscribe(["orders"], None)
-            await coordinator.session.step(0.0)
-            await asyncio.sleep(0.01)
-            leaving = asyncio.create_task(coordinator.session.close_session(commit=False))
-            await asyncio.wait({leaving}, timeout=0.01)
-            assert coordinator.asked == [0]
-            coordinator.may_answer.set()
-            await leaving
-            assert coordinator.heartbeats == [0, -1]
-            assert not coordinator.member.state.member_id
+    async def work() -> None:
+        await coordinator.session.subscribe(["orders"], None)
+        await coordinator.session.step(0.0)
+        await asyncio.sleep(0.01)
+        leaving = asyncio.create_task(coordinator.session.close_session(commit=False))
+        await asyncio.wait({leaving}, timeout=0.01)
+        assert coordinator.asked == [0]
+        coordinator.may_answer.set()
+        await leaving
+        assert coordinator.heartbeats == [0, -1]
+        assert not coordinator.member.state.member_id
 
-        await _running(coordinator, work())
-
-    asyncio.run(run())
+    await _running(coordinator, work())
 
 
-def test_the_call_of_a_member_that_was_fenced_ends() -> None:
+async def test_the_call_of_a_member_that_was_fenced_ends() -> None:
     """The member rejoins with a new id, and the old watch call would not report the death of its process."""
 
-    async def run() -> None:
-        coordinator = Coordinator()
+    coordinator = Coordinator()
 
-        async def work() -> None:
-            await coordinator.reading()
-            assert coordinator.is_watching
-            coordinator.fences = True
-            coordinator.arrived.clear()
-            coordinator.member.beat_now()
-            await coordinator.arrived.wait()
-            assert not coordinator.member.state.member_id
+    async def work() -> None:
+        await coordinator.reading()
+        assert coordinator.is_watching
+        coordinator.fences = True
+        coordinator.arrived.clear()
+        coordinator.member.beat_now()
+        await coordinator.arrived.wait()
+        assert not coordinator.member.state.member_id
 
-        await _running(coordinator, work())
-        assert not coordinator.is_watching
-
-    asyncio.run(run())
+    await _running(coordinator, work())
+    assert not coordinator.is_watching

@@ -41,33 +41,27 @@ def _offset(offset: int) -> dict[TopicPartition, OffsetAndMetadata]:
     return {WHERE: OffsetAndMetadata(offset)}
 
 
-def test_a_delayed_older_commit_does_not_rewind_offsets() -> None:
-    async def run() -> None:
-        coordinator = Coordinator()
+async def test_a_delayed_older_commit_does_not_rewind_offsets() -> None:
+    coordinator = Coordinator()
+    coordinator.may_answer.set()
+    offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
+    earlier = offsets.next_commit_number()
+    await offsets.commit(_offset(20), CommitAs(), 1.0)
+    await offsets.commit(_offset(10), CommitAs(), 1.0, earlier)
+    assert coordinator.taken == [20]
+    await offsets.commit(_offset(5), CommitAs(), 1.0)
+    assert coordinator.taken == [20, 5], "who asks for it may go back"
+
+
+async def test_one_commit_is_in_flight_at_a_time() -> None:
+    coordinator = Coordinator()
+    offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
+    async with asyncio.TaskGroup() as tasks:
+        for offset in (1, 2, 3):
+            tasks.create_task(offsets.commit(_offset(offset), CommitAs(), 1.0))
+        await asyncio.sleep(0)
         coordinator.may_answer.set()
-        offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
-        earlier = offsets.next_commit_number()
-        await offsets.commit(_offset(20), CommitAs(), 1.0)
-        await offsets.commit(_offset(10), CommitAs(), 1.0, earlier)
-        assert coordinator.taken == [20]
-        await offsets.commit(_offset(5), CommitAs(), 1.0)
-        assert coordinator.taken == [20, 5], "who asks for it may go back"
-
-    asyncio.run(run())
-
-
-def test_one_commit_is_in_flight_at_a_time() -> None:
-    async def run() -> None:
-        coordinator = Coordinator()
-        offsets = GroupOffsets(cast("CoordinatorLink", coordinator), "g")
-        async with asyncio.TaskGroup() as tasks:
-            for offset in (1, 2, 3):
-                tasks.create_task(offsets.commit(_offset(offset), CommitAs(), 1.0))
-            await asyncio.sleep(0)
-            coordinator.may_answer.set()
-        assert coordinator.taken == [1, 2, 3]
-
-    asyncio.run(run())
+    assert coordinator.taken == [1, 2, 3]
 
 
 class Program:
@@ -97,17 +91,14 @@ class Program:
         self.spawned.append(work)
 
 
-def test_offsets_of_a_superseded_commit_go_into_the_next_one() -> None:
+async def test_offsets_of_a_superseded_commit_go_into_the_next_one() -> None:
     """The commit that superseded it covered only other partitions."""
 
-    async def run() -> None:
-        program = Program()
-        await program.session.step(0.0)
-        await program.session.commit({TopicPartition("a", 0): OffsetAndMetadata(10)})
-        await program.spawned.pop()
-        assert program.coordinator.positions == {"a": 10}
-        await program.session.step(5.0)
-        await program.spawned.pop()
-        assert program.coordinator.positions == {"a": 10, "b": 10}
-
-    asyncio.run(run())
+    program = Program()
+    await program.session.step(0.0)
+    await program.session.commit({TopicPartition("a", 0): OffsetAndMetadata(10)})
+    await program.spawned.pop()
+    assert program.coordinator.positions == {"a": 10}
+    await program.session.step(5.0)
+    await program.spawned.pop()
+    assert program.coordinator.positions == {"a": 10, "b": 10}

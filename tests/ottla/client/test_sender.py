@@ -47,19 +47,16 @@ def in_flight(queue: PartitionQueue, count: int) -> list[Batch]:
     return found
 
 
-def test_no_batch_is_sent_that_would_make_the_broker_forget_an_unresolved_one() -> None:
-    async def run() -> None:
-        queue = PartitionQueue("t", 0, UnreportedFailures())
-        queue.identity = (7, 0)
-        first, *acknowledged = in_flight(queue, MAX_IN_FLIGHT)
-        for batch in acknowledged:
-            queue.finished(batch)
-        queue.append(0.0, 1, 1, 0, None, b"x", ())
-        assert queue.ready_at_s(0, 1) is None
-        queue.finished(first)
-        assert queue.ready_at_s(0, 1) == 0
-
-    asyncio.run(run())
+async def test_no_batch_is_sent_that_would_make_the_broker_forget_an_unresolved_one() -> None:
+    queue = PartitionQueue("t", 0, UnreportedFailures())
+    queue.identity = (7, 0)
+    first, *acknowledged = in_flight(queue, MAX_IN_FLIGHT)
+    for batch in acknowledged:
+        queue.finished(batch)
+    queue.append(0.0, 1, 1, 0, None, b"x", ())
+    assert queue.ready_at_s(0, 1) is None
+    queue.finished(first)
+    assert queue.ready_at_s(0, 1) == 0
 
 
 @pytest.mark.parametrize(("identity", "following"), [(None, None), ((7, 0), (7, 1)), ((7, EPOCH_MAX), None)])

@@ -25,12 +25,9 @@ BATCH_BYTES = 1 << 20
         ({"value": b"", "headers": [("a", "b")]}, "the value of the header a: 'b' is str"),
     ],
 )
-def test_non_bytes_input_is_rejected_before_it_is_buffered(record: dict[str, Any], says: str) -> None:
-    async def sent() -> None:
-        with pytest.raises(TypeError, match=says):
-            await Producer(NOWHERE).send("orders", **record)
-
-    asyncio.run(sent())
+async def test_non_bytes_input_is_rejected_before_it_is_buffered(record: dict[str, Any], says: str) -> None:
+    with pytest.raises(TypeError, match=says):
+        await Producer(NOWHERE).send("orders", **record)
 
 
 def test_an_encoding_error_leaves_no_empty_batch() -> None:
@@ -57,12 +54,9 @@ def test_an_encoding_error_leaves_no_empty_batch() -> None:
         ({"compression": "zip"}, "compression='zip' is invalid; use one of none, gzip, "),
     ],
 )
-def test_a_producers_settings_are_named(settings: Any, says: str) -> None:
-    async def made() -> None:
-        with pytest.raises(ClientError, match=says):
-            Producer(NOWHERE, **settings)
-
-    asyncio.run(made())
+async def test_a_producers_settings_are_named(settings: Any, says: str) -> None:
+    with pytest.raises(ClientError, match=says):
+        Producer(NOWHERE, **settings)
 
 
 def test_a_consumers_reset_is_named() -> None:

@@ -24,15 +24,12 @@ def test_a_process_that_ignores_sigterm_is_killed_after_the_grace_period() -> No
         asyncio.run(run(process))
 
 
-def test_a_process_that_has_ended_by_itself_does_not_count_as_stopped() -> None:
-    async def run() -> None:
-        process = ChildProcess.spawn("-c", "import sys; sys.stdin.read(); sys.exit(3)")
-        process.connection.close()
-        assert await process.exit_code() == 3
-        assert await process.stop(signal.SIGTERM)
-        assert not process.was_stopped
-
-    asyncio.run(run())
+async def test_a_process_that_has_ended_by_itself_does_not_count_as_stopped() -> None:
+    process = ChildProcess.spawn("-c", "import sys; sys.stdin.read(); sys.exit(3)")
+    process.connection.close()
+    assert await process.exit_code() == 3
+    assert await process.stop(signal.SIGTERM)
+    assert not process.was_stopped
 
 
 def test_a_failed_start_closes_its_sockets(monkeypatch: pytest.MonkeyPatch) -> None:

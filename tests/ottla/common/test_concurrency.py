@@ -5,68 +5,60 @@ import asyncio
 import pytest
 
 from ottla.common.concurrency import run_until_first_ends
-from ottla.lab.loop import simulate
+
+pytestmark = pytest.mark.virtual_time
 
 
-def test_the_first_to_end_ends_the_others() -> None:
-    async def run() -> None:
-        ended: list[str] = []
+async def test_the_first_to_end_ends_the_others() -> None:
+    ended: list[str] = []
 
-        async def waits() -> None:
-            try:
-                await asyncio.sleep(1000)
-            finally:
-                await asyncio.sleep(0.1)
-                ended.append("waits")
-
-        async def returns() -> None:
+    async def waits() -> None:
+        try:
+            await asyncio.sleep(1000)
+        finally:
             await asyncio.sleep(0.1)
+            ended.append("waits")
 
-        async def fails() -> None:
-            raise ValueError("first")
+    async def returns() -> None:
+        await asyncio.sleep(0.1)
 
-        began_s = asyncio.get_running_loop().time()
-        await run_until_first_ends(waits(), returns())
-        assert ended == ["waits"]
-        with pytest.raises(ValueError, match="first"):
-            await run_until_first_ends(waits(), fails())
-        assert ended == ["waits", "waits"]
-        assert asyncio.get_running_loop().time() - began_s < 1
+    async def fails() -> None:
+        raise ValueError("first")
 
-    simulate(run())
+    began_s = asyncio.get_running_loop().time()
+    await run_until_first_ends(waits(), returns())
+    assert ended == ["waits"]
+    with pytest.raises(ValueError, match="first"):
+        await run_until_first_ends(waits(), fails())
+    assert ended == ["waits", "waits"]
+    assert asyncio.get_running_loop().time() - began_s < 1
 
 
-def test_cancelling_the_caller_cancels_all_tasks() -> None:
+async def test_cancelling_the_caller_cancels_all_tasks() -> None:
     """A2: no task is left running without a caller that waits for it."""
 
-    async def run() -> None:
-        ended: list[int] = []
+    ended: list[int] = []
 
-        async def waits(number: int) -> None:
-            try:
-                await asyncio.sleep(1000)
-            finally:
-                ended.append(number)
+    async def waits(number: int) -> None:
+        try:
+            await asyncio.sleep(1000)
+        finally:
+            ended.append(number)
 
-        task = asyncio.get_running_loop().create_task(run_until_first_ends(waits(1), waits(2)))
-        await asyncio.sleep(0.1)
-        task.cancel()
-        await asyncio.wait([task], timeout=1)
-        assert task.cancelled()
-        assert ended == [1, 2]
-
-    simulate(run())
+    task = asyncio.get_running_loop().create_task(run_until_first_ends(waits(1), waits(2)))
+    await asyncio.sleep(0.1)
+    task.cancel()
+    await asyncio.wait([task], timeout=1)
+    assert task.cancelled()
+    assert ended == [1, 2]
 
 
-def test_a_cancellation_that_arrives_together_with_a_result_is_raised() -> None:
+async def test_a_cancellation_that_arrives_together_with_a_result_is_raised() -> None:
     """A1, cpython #86296."""
 
-    async def run() -> None:
-        async def returns() -> None:
-            task.cancel()
+    async def returns() -> None:
+        task.cancel()
 
-        task = asyncio.get_running_loop().create_task(run_until_first_ends(returns()))
-        await asyncio.wait([task])
-        assert task.cancelled()
-
-    simulate(run())
+    task = asyncio.get_running_loop().create_task(run_until_first_ends(returns()))
+    await asyncio.wait([task])
+    assert task.cancelled()

@@ -12,7 +12,6 @@ from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.records.group_record import OffsetCommitKey, decode_record, encode_key
 from ottla.cluster.messaging.delays.records import DelayValue, due_ms_of
 from ottla.common.formats import UnknownFormatError
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.retries.core import dead_letter_records, retry_log_records
 from ottla.storage import checkpoint
@@ -43,20 +42,18 @@ def test_a_record_of_a_newer_release_is_refused(name: str) -> None:
         *("__cluster_metadata-0/quorum-state", "__cluster_metadata-0/directory.id"),
     ],
 )
-def test_a_node_does_not_start_with_a_file_of_a_newer_release(path: str) -> None:
-    async def run() -> None:
-        cluster = SimCluster(1, 1)
-        node = cluster.node(1)
-        node.start()
-        await create_topic(cluster, cluster.stream("admin"), 1, min_isr=1)
-        await asyncio.sleep(10)
-        await node.leave()
-        await checkpoint.write(node.disk, path, b"unknown", 9)
-        node.start()
-        await until(lambda: not node.alive, 30, "the end of the node")
-        reason = node.take_outcome()
-        assert f"{path} has" in reason
-        assert "version 9, which this release" in reason
-        assert checkpoint.read(node.disk, path) == (9, b"unknown")
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_node_does_not_start_with_a_file_of_a_newer_release(path: str) -> None:
+    cluster = SimCluster(1, 1)
+    node = cluster.node(1)
+    node.start()
+    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=1)
+    await asyncio.sleep(10)
+    await node.leave()
+    await checkpoint.write(node.disk, path, b"unknown", 9)
+    node.start()
+    await until(lambda: not node.alive, 30, "the end of the node")
+    reason = node.take_outcome()
+    assert f"{path} has" in reason
+    assert "version 9, which this release" in reason
+    assert checkpoint.read(node.disk, path) == (9, b"unknown")

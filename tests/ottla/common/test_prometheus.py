@@ -45,27 +45,24 @@ def test_excess_series_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) 
     assert "\nottla_metrics_dropped_series 8\n" in found
 
 
-def test_rendering_yields_to_other_tasks() -> None:
+async def test_rendering_yields_to_other_tasks() -> None:
     """10,000 series take 40 loop iterations. Rendering them in one would delay every client."""
 
-    async def run() -> None:
-        turns = 0
+    turns = 0
 
-        async def other() -> None:
-            nonlocal turns
-            while True:
-                turns += 1
-                await asyncio.sleep(0)
+    async def other() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
 
-        async with asyncio.TaskGroup() as tasks:
-            beside = tasks.create_task(other())
-            many = Family("m", MetricKind.GAUGE, "Many.", (Sample(labels(n=n), n) for n in range(10_000)))
-            slices = await render([many], openmetrics=False)
-            beside.cancel()
-        assert turns >= 40
-        assert max(map(len, slices)) < 10_000
-
-    asyncio.run(run())
+    async with asyncio.TaskGroup() as tasks:
+        beside = tasks.create_task(other())
+        many = Family("m", MetricKind.GAUGE, "Many.", (Sample(labels(n=n), n) for n in range(10_000)))
+        slices = await render([many], openmetrics=False)
+        beside.cancel()
+    assert turns >= 40
+    assert max(map(len, slices)) < 10_000
 
 
 def test_a_histogram_adds_up() -> None:

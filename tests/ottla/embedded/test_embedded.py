@@ -78,27 +78,24 @@ def assert_no_leaks() -> None:
         time.sleep(0.1)
 
 
-def test_a_coroutine_is_not_held_up() -> None:
-    async def work() -> None:
-        turns = 0
+async def test_a_coroutine_is_not_held_up() -> None:
+    turns = 0
 
-        async def turn() -> None:
-            nonlocal turns
-            while True:
-                await asyncio.sleep(0)
-                turns += 1
+    async def turn() -> None:
+        nonlocal turns
+        while True:
+            await asyncio.sleep(0)
+            turns += 1
 
-        async with asyncio.TaskGroup() as tasks:
-            turning = tasks.create_task(turn())
-            async with ottla.Embedded(nodes=3) as cluster:
-                assert turns > 10
-                topic = cluster.topic()
-                before = turns
-                async with cluster.kill_leader(topic):
-                    assert turns > before + 10
-            turning.cancel()
-
-    asyncio.run(work())
+    async with asyncio.TaskGroup() as tasks:
+        turning = tasks.create_task(turn())
+        async with ottla.Embedded(nodes=3) as cluster:
+            assert turns > 10
+            topic = cluster.topic()
+            before = turns
+            async with cluster.kill_leader(topic):
+                assert turns > before + 10
+        turning.cancel()
 
 
 def test_a_cluster_that_has_ended_says_so() -> None:

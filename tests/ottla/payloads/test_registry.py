@@ -60,17 +60,14 @@ def test_a_schema_is_asked_for_once(server: RegistryServer) -> None:
     assert server.requests == ["GET /schemas/ids/1"]
 
 
-def test_a_cancelled_lookup_does_not_affect_other_waiters(server: RegistryServer) -> None:
-    async def work() -> None:
-        schemas = SchemaRegistry(server.url)
-        value = await schemas.avro(ORDER).encode("orders", Order("ada"))
-        decoder = Decoder(Order, schemas)
-        first, second = (asyncio.ensure_future(decoder.decode(value)) for _ in range(2))
-        await asyncio.sleep(0)
-        first.cancel()
-        assert await second == Order("ada")
-
-    asyncio.run(work())
+async def test_a_cancelled_lookup_does_not_affect_other_waiters(server: RegistryServer) -> None:
+    schemas = SchemaRegistry(server.url)
+    value = await schemas.avro(ORDER).encode("orders", Order("ada"))
+    decoder = Decoder(Order, schemas)
+    first, second = (asyncio.ensure_future(decoder.decode(value)) for _ in range(2))
+    await asyncio.sleep(0)
+    first.cancel()
+    assert await second == Order("ada")
 
 
 def test_values_without_a_frame_are_read_beside_framed_ones(server: RegistryServer) -> None:

@@ -95,18 +95,15 @@ def test_fixtures_work_with_pytest_asyncio_and_anyio(pytester: pytest.Pytester) 
     assert result.stderr.str() == ""
 
 
-def test_a_coroutine_sees_the_simulated_time(billing: Billing) -> None:
-    async def work() -> None:
-        async with TestApp(billing.app) as test:
-            await test.topic("orders", partitions=2)
-            await test.send("orders", [("ann", "late")])
-            await test.advance("30m")
-            assert not billing.seen
-            await test.settle()
-            assert [each[:2] for each in billing.seen] == [("late", 3)]
-            assert len(test.read("orders")) == 1
-
-    asyncio.run(work())
+async def test_a_coroutine_sees_the_simulated_time(billing: Billing) -> None:
+    async with TestApp(billing.app) as test:
+        await test.topic("orders", partitions=2)
+        await test.send("orders", [("ann", "late")])
+        await test.advance("30m")
+        assert not billing.seen
+        await test.settle()
+        assert [each[:2] for each in billing.seen] == [("late", 3)]
+        assert len(test.read("orders")) == 1
 
 
 def test_the_loop_of_a_coroutine_continues_while_a_handler_runs() -> None:

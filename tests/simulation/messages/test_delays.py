@@ -35,6 +35,8 @@ from tests.simulation.messages.delays import (
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
 
+pytestmark = pytest.mark.virtual_time
+
 PARTITIONS = 2
 SEVEN = 7
 HOUR_MS = 3_600_000
@@ -227,39 +229,33 @@ async def kept_for(cluster: SimCluster, due_ms: int) -> list[Promise]:
     return promises
 
 
-def test_a_key_is_partitioned_when_it_is_due() -> None:
-    async def run() -> None:
-        cluster = await begin(1)
-        promises = await kept_for(cluster, cluster.wall_ms() + 5000)
-        await grow(cluster)
-        await until_all_came(cluster, promises, LATE_S)
-        found = committed(cluster)
-        check(promises, found)
-        for value, _, partition in found:
-            assert partition == partition_for_key(value[0].encode(), SEVEN)
-        await cluster.stop()
-
-    simulate(run())
+async def test_a_key_is_partitioned_when_it_is_due() -> None:
+    cluster = await begin(1)
+    promises = await kept_for(cluster, cluster.wall_ms() + 5000)
+    await grow(cluster)
+    await until_all_came(cluster, promises, LATE_S)
+    found = committed(cluster)
+    check(promises, found)
+    for value, _, partition in found:
+        assert partition == partition_for_key(value[0].encode(), SEVEN)
+    await cluster.stop()
 
 
-def test_a_record_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_record_sent_to_one_partition_is_not_sent_to_another(monkeypatch: pytest.MonkeyPatch) -> None:
     """The coordinator dies after the records reach their topic, which grows before its successor resends them."""
 
-    async def run() -> None:
-        cluster = await begin(2)
-        death, grown = Death(), asyncio.Event()
-        hold_back(death, grown, monkeypatch)
-        when_answered(death, monkeypatch)
-        promises = await kept_for(cluster, cluster.wall_ms() + 1000)
-        await death.reached.wait()
-        await cluster.node(death.victim).kill()
-        await grow(cluster)
-        grown.set()
-        await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
-        check(promises, committed(cluster))
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await begin(2)
+    death, grown = Death(), asyncio.Event()
+    hold_back(death, grown, monkeypatch)
+    when_answered(death, monkeypatch)
+    promises = await kept_for(cluster, cluster.wall_ms() + 1000)
+    await death.reached.wait()
+    await cluster.node(death.victim).kill()
+    await grow(cluster)
+    grown.set()
+    await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays that says so")
+    check(promises, committed(cluster))
+    await cluster.stop()
 
 
 def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -293,39 +289,33 @@ def test_a_cluster_that_is_down_for_long_doubles_nothing(monkeypatch: pytest.Mon
         simulate(run(seed))
 
 
-def test_a_clock_change_delivers_the_records_due_by_then() -> None:
+async def test_a_clock_change_delivers_the_records_due_by_then() -> None:
     """The clocks jump an hour ahead, and the nodes do not wait for the original delay to pass."""
 
-    async def run() -> None:
-        cluster = await begin(3)
-        promises = await kept_for(cluster, cluster.wall_ms() + HOUR_MS // 2)
-        await asyncio.sleep(5)
-        assert committed(cluster) == []
-        for node in cluster.nodes:
-            node.clock_off_ms = HOUR_MS
-        await until_all_came(cluster, promises, LATE_S)
-        check(promises, committed(cluster))
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await begin(3)
+    promises = await kept_for(cluster, cluster.wall_ms() + HOUR_MS // 2)
+    await asyncio.sleep(5)
+    assert committed(cluster) == []
+    for node in cluster.nodes:
+        node.clock_off_ms = HOUR_MS
+    await until_all_came(cluster, promises, LATE_S)
+    check(promises, committed(cluster))
+    await cluster.stop()
 
 
-def test_delayed_records_of_a_deleted_topic_are_dropped() -> None:
+async def test_delayed_records_of_a_deleted_topic_are_dropped() -> None:
     """A topic that is recreated under the same name is a different topic."""
 
-    async def run() -> None:
-        cluster = await begin(4)
-        await kept_for(cluster, cluster.wall_ms() + 5000)
-        rng = cluster.stream("admin")
-        for broker in cluster.brokers()[:1]:
-            await broker.admin.change(ANYBODY, DeleteTopics(names=(TOPIC,)), 5.0)
-        await create_topic(cluster, rng, PARTITIONS, min_isr=2)
-        assert waiting(cluster) == len("abcdef")
-        await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays without them")
-        assert committed(cluster) == []
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await begin(4)
+    await kept_for(cluster, cluster.wall_ms() + 5000)
+    rng = cluster.stream("admin")
+    for broker in cluster.brokers()[:1]:
+        await broker.admin.change(ANYBODY, DeleteTopics(names=(TOPIC,)), 5.0)
+    await create_topic(cluster, rng, PARTITIONS, min_isr=2)
+    assert waiting(cluster) == len("abcdef")
+    await until(lambda: waiting(cluster) == 0, LATE_S, "a log of delays without them")
+    assert committed(cluster) == []
+    await cluster.stop()
 
 
 def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -351,52 +341,44 @@ def test_a_node_at_its_limit_rejects_delayed_records(monkeypatch: pytest.MonkeyP
 @pytest.mark.parametrize("first_delay_ms", [0, 100, 5000])
 @pytest.mark.parametrize("second_delay_ms", [0, 100])
 @pytest.mark.parametrize("second_records", [1, 2])
-def test_other_records_with_a_used_id_are_refused_or_delivered(
+async def test_other_records_with_a_used_id_are_refused_or_delivered(
     first_delay_ms: int, second_delay_ms: int, second_records: int
 ) -> None:
     """Only a plain request after one that still waits is accepted, because its leader does not know that one."""
 
-    async def run() -> None:
-        cluster = await begin(6)
-        broker = cluster.brokers()[0]
-        first = request("a/first", "id", delay_ms=first_delay_ms)
-        second = request("a/second", "id", delay_ms=second_delay_ms)
-        second.records.extend(list(second.records) * (second_records - 1))
-        await publish_once(broker, first)
-        await asyncio.sleep(1)
-        expected = ["a/first"]
-        if first_delay_ms > 1000 and not second_delay_ms:
+    cluster = await begin(6)
+    broker = cluster.brokers()[0]
+    first = request("a/first", "id", delay_ms=first_delay_ms)
+    second = request("a/second", "id", delay_ms=second_delay_ms)
+    second.records.extend(list(second.records) * (second_records - 1))
+    await publish_once(broker, first)
+    await asyncio.sleep(1)
+    expected = ["a/first"]
+    if first_delay_ms > 1000 and not second_delay_ms:
+        await publish_once(broker, second)
+        expected[:0] = ["a/second"] * second_records
+    else:
+        with pytest.raises(OttlaError, match="this id") as refusal:
             await publish_once(broker, second)
-            expected[:0] = ["a/second"] * second_records
-        else:
-            with pytest.raises(OttlaError, match="this id") as refusal:
-                await publish_once(broker, second)
-            assert refusal.value.code == ErrorCode.INVALID_RECORD
-            await publish_once(broker, first)
-        await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
-        assert [record.value for record in committed(cluster)] == expected
-        await cluster.stop()
-
-    simulate(run())
+        assert refusal.value.code == ErrorCode.INVALID_RECORD
+        await publish_once(broker, first)
+    await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
+    assert [record.value for record in committed(cluster)] == expected
+    await cluster.stop()
 
 
 @pytest.mark.parametrize("second_node", [0, 1])
-def test_of_concurrent_requests_with_one_id_and_other_records_only_one_is_accepted(second_node: int) -> None:
-    async def run() -> None:
-        cluster = await begin(6)
-        brokers = cluster.brokers()
-        values = ("a/first", "a/second")
-        calls = [
-            publish_once(brokers[node], request(value, "id", delay_ms=500))
-            for node, value in zip((0, second_node), values, strict=True)
-        ]
-        outcomes = await asyncio.gather(*calls, return_exceptions=True)
-        accepted = [
-            value for value, outcome in zip(values, outcomes, strict=True) if not isinstance(outcome, OttlaError)
-        ]
-        await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
-        assert len(accepted) == 1
-        assert [record.value for record in committed(cluster)] == accepted
-        await cluster.stop()
-
-    simulate(run())
+async def test_of_concurrent_requests_with_one_id_and_other_records_only_one_is_accepted(second_node: int) -> None:
+    cluster = await begin(6)
+    brokers = cluster.brokers()
+    values = ("a/first", "a/second")
+    calls = [
+        publish_once(brokers[node], request(value, "id", delay_ms=500))
+        for node, value in zip((0, second_node), values, strict=True)
+    ]
+    outcomes = await asyncio.gather(*calls, return_exceptions=True)
+    accepted = [value for value, outcome in zip(values, outcomes, strict=True) if not isinstance(outcome, OttlaError)]
+    await until(lambda: waiting(cluster) == 0, LATE_S, "an empty log of delays")
+    assert len(accepted) == 1
+    assert [record.value for record in committed(cluster)] == accepted
+    await cluster.stop()

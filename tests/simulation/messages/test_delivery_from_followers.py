@@ -8,7 +8,6 @@ from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.replication import leader_session
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
@@ -17,19 +16,17 @@ from tests.simulation.messages.test_traffic import TOPIC, consume
 from tests.support.callers import ANYBODY
 
 
-def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        brokers = cluster.brokers()
-        await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
-        publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
-        lines = {broker: Line(cluster.stream("client"), Journal()) for broker in brokers}
-        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            streams = [tasks.create_task(consume(broker, f"g{broker.node_id}", line)) for broker, line in lines.items()]
-            await asyncio.sleep(5)  # Simulated time: the streams wait for records by then.
-            monkeypatch.setattr(leader_session, "WATERMARK_DELAY_S", 3600)
-            await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[log_pb2.Record(value=b"1")]), 5.0)
-        assert [stream.result() for stream in streams] == [1, 1, 1]
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(monkeypatch: pytest.MonkeyPatch) -> None:
+    cluster = await small_cluster(1)
+    brokers = cluster.brokers()
+    await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
+    publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
+    lines = {broker: Line(cluster.stream("client"), Journal()) for broker in brokers}
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        streams = [tasks.create_task(consume(broker, f"g{broker.node_id}", line)) for broker, line in lines.items()]
+        await asyncio.sleep(5)  # Simulated time: the streams wait for records by then.
+        monkeypatch.setattr(leader_session, "WATERMARK_DELAY_S", 3600)
+        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[log_pb2.Record(value=b"1")]), 5.0)
+    assert [stream.result() for stream in streams] == [1, 1, 1]
+    await cluster.stop()

@@ -15,7 +15,6 @@ from ottla.cluster.messaging.consumers.hosted_consumer import HostedConsumer
 from ottla.cluster.messaging.consumers.in_flight_records import InFlightRecords
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
 from ottla.cluster.peers.grpc_departures import until_caller_leaves
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
@@ -44,54 +43,50 @@ def _no_collector() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("_no_collector")
-def test_a_cancelled_stream_frees_its_records_without_the_garbage_collector() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        journal = Journal()
-        for key in "abc":
-            await Publisher(cluster, journal, key).publish(key, 1)
-        broker = cluster.brokers()[0]
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
-        made, before = WeakSet[Any](), record_holders()
-        for _ in range(STREAMS):
-            line: Any = Line(cluster.stream("client"), journal)
-            line.say(subscribe(1))
-            work = until_caller_leaves(listener.serve(ANYBODY, line))
-            serving = asyncio.get_running_loop().create_task(work)
-            while not (await line.hear()).records:
-                pass
-            made.update(record_holders() - before)
-            assert broker.deliveries.record_memory.used > 0
-            serving.cancel()
-            await asyncio.wait((serving,))
-        assert len(made) >= len(HOLDS_RECORDS)
-        await until(lambda: not made, LEAVE_S, "the end of all that holds records")
-        assert (broker.deliveries.record_memory.used, broker.deliveries.record_memory.partitions) == (0, 0)
-        await cluster.stop()
-
-    simulate(run())
-
-
-def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last_response() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        journal = Journal()
-        for key in string.ascii_letters:
-            await Publisher(cluster, journal, key).publish(key, 1)
-        broker = cluster.brokers()[0]
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+@pytest.mark.virtual_time
+async def test_a_cancelled_stream_frees_its_records_without_the_garbage_collector() -> None:
+    cluster = await small_cluster(1)
+    journal = Journal()
+    for key in "abc":
+        await Publisher(cluster, journal, key).publish(key, 1)
+    broker = cluster.brokers()[0]
+    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    made, before = WeakSet[Any](), record_holders()
+    for _ in range(STREAMS):
         line: Any = Line(cluster.stream("client"), journal)
-        request = subscribe(100)
-        request.subscribe.max_response_bytes = 200
-        line.say(request)
-        async with asyncio.timeout(LEAVE_S), asyncio.TaskGroup() as tasks:
-            tasks.create_task(listener.serve(ANYBODY, line))
-            received, acked = 0, 0
-            while not received or acked < received or line.has_more:
-                response = await line.hear()
-                received, acked = received + len(response.records), acked + len(response.acked)
-                line.say(pb.ConsumeRequest(ack=[record.ack_id for record in response.records], drain=received > 0))
-        assert received < len(string.ascii_letters)
-        await cluster.stop()
+        line.say(subscribe(1))
+        work = until_caller_leaves(listener.serve(ANYBODY, line))
+        serving = asyncio.get_running_loop().create_task(work)
+        while not (await line.hear()).records:
+            pass
+        made.update(record_holders() - before)
+        assert broker.deliveries.record_memory.used > 0
+        serving.cancel()
+        await asyncio.wait((serving,))
+    assert len(made) >= len(HOLDS_RECORDS)
+    await until(lambda: not made, LEAVE_S, "the end of all that holds records")
+    assert (broker.deliveries.record_memory.used, broker.deliveries.record_memory.partitions) == (0, 0)
+    await cluster.stop()
 
-    simulate(run())
+
+@pytest.mark.virtual_time
+async def test_a_drained_stream_ends_although_a_record_did_not_fit_into_the_last_response() -> None:
+    cluster = await small_cluster(1)
+    journal = Journal()
+    for key in string.ascii_letters:
+        await Publisher(cluster, journal, key).publish(key, 1)
+    broker = cluster.brokers()[0]
+    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    line: Any = Line(cluster.stream("client"), journal)
+    request = subscribe(100)
+    request.subscribe.max_response_bytes = 200
+    line.say(request)
+    async with asyncio.timeout(LEAVE_S), asyncio.TaskGroup() as tasks:
+        tasks.create_task(listener.serve(ANYBODY, line))
+        received, acked = 0, 0
+        while not received or acked < received or line.has_more:
+            response = await line.hear()
+            received, acked = received + len(response.records), acked + len(response.acked)
+            line.say(pb.ConsumeRequest(ack=[record.ack_id for record in response.records], drain=received > 0))
+    assert received < len(string.ascii_letters)
+    await cluster.stop()

@@ -110,24 +110,22 @@ def test_when_the_asked_node_dies_its_worker_goes_on_in_a_third_of_a_second() ->
     assert sorted(took)[4] < 0.35, took
 
 
-def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        journal = Journal()
-        await Publisher(cluster, journal, "a").publish("a", 1)
-        broker = cluster.brokers()[0]
-        line: Any = Line(cluster.stream("client"), journal)
-        line.say(subscribe(1))
-        listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
-        serving = asyncio.get_running_loop().create_task(listener.serve(ANYBODY, line))
-        while not (await line.hear()).records:
-            pass
-        await cluster.node(broker.node_id).kill()
-        serving.cancel()
-        await asyncio.wait((serving,))
-        await cluster.stop()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_killed_node_does_not_wait_for_outstanding_acks() -> None:
+    cluster = await small_cluster(1)
+    journal = Journal()
+    await Publisher(cluster, journal, "a").publish("a", 1)
+    broker = cluster.brokers()[0]
+    line: Any = Line(cluster.stream("client"), journal)
+    line.say(subscribe(1))
+    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+    serving = asyncio.get_running_loop().create_task(listener.serve(ANYBODY, line))
+    while not (await line.hear()).records:
+        pass
+    await cluster.node(broker.node_id).kill()
+    serving.cancel()
+    await asyncio.wait((serving,))
+    await cluster.stop()
 
 
 def test_a_half_closed_stream_gets_records_while_its_group_has_no_coordinator() -> None:

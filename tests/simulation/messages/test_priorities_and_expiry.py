@@ -4,12 +4,13 @@ import asyncio
 from collections import Counter
 from typing import Any
 
+import pytest
+
 from ottla.cluster.counters import RequestDurations
 from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
@@ -17,94 +18,85 @@ from tests.simulation.messages.clients import Journal, Line, subscribe
 from tests.simulation.messages.test_messages import small_cluster
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
 
-def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        broker = cluster.brokers()[0]
-        await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-        publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
-        for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
-            records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
-            publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
-            first = await publisher.one(ANYBODY, publish, 5.0)
-            await asyncio.sleep(0.5)
-            assert await publisher.one(ANYBODY, publish, 5.0) == first
-        line: Any = Line(cluster.stream("client"), Journal())
-        request, received = subscribe(1), list[str]()
-        request.subscribe.topics.append("urgent")
-        request.subscribe.priorities["urgent"] = 1
-        line.say(request)
-        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(
-                GrpcConsume(
-                    broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-                ).serve(ANYBODY, line)
+
+async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
+    cluster = await small_cluster(1)
+    broker = cluster.brokers()[0]
+    await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
+    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
+        records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
+        publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
+        first = await publisher.one(ANYBODY, publish, 5.0)
+        await asyncio.sleep(0.5)
+        assert await publisher.one(ANYBODY, publish, 5.0) == first
+    line: Any = Line(cluster.stream("client"), Journal())
+    request, received = subscribe(1), list[str]()
+    request.subscribe.topics.append("urgent")
+    request.subscribe.priorities["urgent"] = 1
+    line.say(request)
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        serving = tasks.create_task(
+            GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic).serve(
+                ANYBODY, line
             )
-            while len(received) < 100:
-                for delivered in (await line.hear()).records:
-                    received.append(delivered.record.key_text.rpartition(" ")[0])
-                    # Both partitions are read meanwhile.
-                    await asyncio.sleep(1 if len(received) == 1 else 0)
-                    line.say(pb.ConsumeRequest(ack=[delivered.ack_id]))
-            serving.cancel()
-        assert Counter(received) == {"new urgent": 50, f"new {TOPIC}": 50}
-        assert 35 <= received[:50].count("new urgent") < 50
-        await cluster.stop()
-
-    simulate(run())
-
-
-def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        broker = cluster.brokers()[0]
-        await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
-        publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
-        for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
-            records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
-            await publisher.one(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
-        pulls, received = (
-            GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
-            list[str](),
-        )
-        request = pb.PullRequest(
-            group="shop", topics=[TOPIC, "urgent"], max_records=1, priorities={"urgent": 1}, dead_letter_expired=True
         )
         while len(received) < 100:
-            received += [delivered.topic for delivered in (await pulls.pull(ANYBODY, request, None)).records]
-            # Both partitions are read meanwhile.
-            await asyncio.sleep(1 if len(received) == 1 else 0)
-        assert received.count("urgent") == 50
-        assert 35 <= received[:50].count("urgent") < 50
-        dead_letters = await pulls.pull(ANYBODY, pb.PullRequest(group="audit", topics=["shop.dead-letters"]), None)
-        assert [delivered.record.key for delivered in dead_letters.records] == [b"old 0", b"old 1", b"old 2"]
-        assert sum(node.environment.counters.consumers.expired for node in cluster.brokers()) == 3
-        await cluster.stop()
-
-    simulate(run())
+            for delivered in (await line.hear()).records:
+                received.append(delivered.record.key_text.rpartition(" ")[0])
+                # Both partitions are read meanwhile.
+                await asyncio.sleep(1 if len(received) == 1 else 0)
+                line.say(pb.ConsumeRequest(ack=[delivered.ack_id]))
+        serving.cancel()
+    assert Counter(received) == {"new urgent": 50, f"new {TOPIC}": 50}
+    assert 35 <= received[:50].count("new urgent") < 50
+    await cluster.stop()
 
 
-def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        broker = cluster.brokers()[0]
-        publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
-        for key, first in [*(("hot", first) for first in range(1, 5000, 100)), ("cold", 1)]:
-            records = [log_pb2.Record(key_text=key, value_text=f"{first + number:0500}") for number in range(100)]
-            await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
-        line: Any = Line(cluster.stream("client"), Journal())
-        line.say(subscribe(16))
-        keys: list[str] = []
-        async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            consume = GrpcConsume(
-                broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic
-            )
-            serving = tasks.create_task(consume.serve(ANYBODY, line))
-            while len(keys) < 2:
-                keys += [delivered.record.key_text for delivered in (await line.hear()).records]
-            serving.cancel()
-        assert keys == ["hot", "cold"]
-        await cluster.stop()
+async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters() -> None:
+    cluster = await small_cluster(1)
+    broker = cluster.brokers()[0]
+    await broker.admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name="urgent", partitions=1),)), 5.0)
+    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
+        records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
+        await publisher.one(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
+    pulls, received = (
+        GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
+        list[str](),
+    )
+    request = pb.PullRequest(
+        group="shop", topics=[TOPIC, "urgent"], max_records=1, priorities={"urgent": 1}, dead_letter_expired=True
+    )
+    while len(received) < 100:
+        received += [delivered.topic for delivered in (await pulls.pull(ANYBODY, request, None)).records]
+        # Both partitions are read meanwhile.
+        await asyncio.sleep(1 if len(received) == 1 else 0)
+    assert received.count("urgent") == 50
+    assert 35 <= received[:50].count("urgent") < 50
+    dead_letters = await pulls.pull(ANYBODY, pb.PullRequest(group="audit", topics=["shop.dead-letters"]), None)
+    assert [delivered.record.key for delivered in dead_letters.records] == [b"old 0", b"old 1", b"old 2"]
+    assert sum(node.environment.counters.consumers.expired for node in cluster.brokers()) == 3
+    await cluster.stop()
 
-    simulate(run())
+
+async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
+    cluster = await small_cluster(1)
+    broker = cluster.brokers()[0]
+    publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
+    for key, first in [*(("hot", first) for first in range(1, 5000, 100)), ("cold", 1)]:
+        records = [log_pb2.Record(key_text=key, value_text=f"{first + number:0500}") for number in range(100)]
+        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
+    line: Any = Line(cluster.stream("client"), Journal())
+    line.say(subscribe(16))
+    keys: list[str] = []
+    async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
+        consume = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        serving = tasks.create_task(consume.serve(ANYBODY, line))
+        while len(keys) < 2:
+            keys += [delivered.record.key_text for delivered in (await line.hear()).records]
+        serving.cancel()
+    assert keys == ["hot", "cold"]
+    await cluster.stop()

@@ -71,12 +71,10 @@ def test_acknowledgements_share_a_commit(monkeypatch: pytest.MonkeyPatch) -> Non
     simulate(run())
 
 
-def test_a_node_sends_no_ping_before_its_request_to_the_coordinator(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        async with listeners_with_backlog() as listeners:
-            monkeypatch.setattr(RaftLinks, "verify", ping := AsyncMock())
-            for listener in listeners:
-                await acknowledge(listener, await pull(listener))
-            assert ping.call_count == 0
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_node_sends_no_ping_before_its_request_to_the_coordinator(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with listeners_with_backlog() as listeners:
+        monkeypatch.setattr(RaftLinks, "verify", ping := AsyncMock())
+        for listener in listeners:
+            await acknowledge(listener, await pull(listener))
+        assert ping.call_count == 0

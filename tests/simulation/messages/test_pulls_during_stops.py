@@ -11,7 +11,6 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.requests import AlterPartitionReassignments, ElectLeaders, Reassignment
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
@@ -19,6 +18,8 @@ from tests.simulation.messages.clients import GROUP, Journal, Publisher
 from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+
+pytestmark = pytest.mark.virtual_time
 
 PAUSE_S = 0.05
 WORKS_S = 0.3
@@ -72,98 +73,86 @@ class Script:
 
 
 @pytest.mark.parametrize("seed", seeds(5))
-def test_each_node_stops_and_no_acknowledged_record_is_redelivered(seed: int) -> None:
-    async def run() -> None:
-        cluster = await small_cluster(seed)
-        journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
-        loop = asyncio.get_running_loop()
-        scripts = [Script(cluster, journal, name) for name in ("one", "two")]
-        async with asyncio.TaskGroup() as tasks:
-            publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
-            for each in scripts:
-                tasks.create_task(each.run(stop))
-            await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
-            for node_id in (1, 2, 3, 1, 2, 3):
-                began_s = loop.time()
-                await cluster.node(node_id).leave()
-                took_s = loop.time() - began_s
-                assert took_s < STOP_S
-                cluster.start_all()
-                before = journal.delivered
-                await until(lambda before=before: journal.delivered > before, SETTLE_S, "more")
-            enough.set()
-            await asyncio.wait((publishing,))
-            await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
-            stop.set()
-        await cluster.stop()
-
-    simulate(run())
+async def test_each_node_stops_and_no_acknowledged_record_is_redelivered(seed: int) -> None:
+    cluster = await small_cluster(seed)
+    journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    scripts = [Script(cluster, journal, name) for name in ("one", "two")]
+    async with asyncio.TaskGroup() as tasks:
+        publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
+        for each in scripts:
+            tasks.create_task(each.run(stop))
+        await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
+        for node_id in (1, 2, 3, 1, 2, 3):
+            began_s = loop.time()
+            await cluster.node(node_id).leave()
+            took_s = loop.time() - began_s
+            assert took_s < STOP_S
+            cluster.start_all()
+            before = journal.delivered
+            await until(lambda before=before: journal.delivered > before, SETTLE_S, "more")
+        enough.set()
+        await asyncio.wait((publishing,))
+        await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
+        stop.set()
+    await cluster.stop()
 
 
-def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        await Publisher(cluster, Journal(), "a").publish("a", 1)
-        broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
-        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
-        assert (
-            await GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic).pull(
-                ANYBODY, wanted, None
-            )
-        ).records
-        (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
-        await cluster.kill(*(each for each in cluster.ids if each != host))
-        began_s = loop.time()
-        await cluster.node(host).leave()
-        assert loop.time() - began_s < 4
-        await cluster.stop()
-
-    simulate(run())
+async def test_a_node_with_consumers_stops_soon_after_it_has_lost_its_cluster() -> None:
+    cluster = await small_cluster(1)
+    await Publisher(cluster, Journal(), "a").publish("a", 1)
+    broker, loop = cluster.brokers()[0], asyncio.get_running_loop()
+    wanted = pb.PullRequest(group=GROUP, topics=[TOPIC])
+    assert (
+        await GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic).pull(
+            ANYBODY, wanted, None
+        )
+    ).records
+    (host,) = (each.node_id for each in cluster.brokers() if each.coordinators.has(GROUP))
+    await cluster.kill(*(each for each in cluster.ids if each != host))
+    began_s = loop.time()
+    await cluster.node(host).leave()
+    assert loop.time() - began_s < 4
+    await cluster.stop()
 
 
-def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
+async def test_a_stopping_node_redirects_waiting_pulls_at_once() -> None:
     """An empty answer would mean that no record is left."""
 
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
-        for broker in cluster.brokers():
-            listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
-            waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
-            await asyncio.sleep(1)
-            assert not waiting.done()
-            await cluster.node(broker.node_id).leave()
-            with pytest.raises(NotServingError) as error:
-                await waiting
-            assert error.value.retriable
-            cluster.start_all()
-            await until(cluster.is_whole, SETTLE_S, "a whole cluster")
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await small_cluster(1)
+    wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], max_wait_ms=50_000)
+    for broker in cluster.brokers():
+        listener = GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic)
+        waiting = asyncio.get_running_loop().create_task(listener.pull(ANYBODY, wanted, None))
+        await asyncio.sleep(1)
+        assert not waiting.done()
+        await cluster.node(broker.node_id).leave()
+        with pytest.raises(NotServingError) as error:
+            await waiting
+        assert error.value.retriable
+        cluster.start_all()
+        await until(cluster.is_whole, SETTLE_S, "a whole cluster")
+    await cluster.stop()
 
 
-def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        await Publisher(cluster, Journal(), "a").publish("a", 1)
-        listeners = [
-            GrpcPull(each.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
-            for each in cluster.brokers()
-        ]
-        wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)
-        (first,) = (await listeners[0].pull(ANYBODY, wanted, None)).records
-        began_s = asyncio.get_running_loop().time()
-        (again,) = (await listeners[1].pull(ANYBODY, pb.PullRequest(group=GROUP), None)).records
-        assert asyncio.get_running_loop().time() - began_s >= 0.9 * DEADLINE_MS / 1000
-        assert (first.delivery, again.delivery) == (1, 2)
-        late = pb.AcknowledgeRequest(group=GROUP, ack=[first.ack_id])
-        assert (await listeners[2].acknowledge(ANYBODY, late, None)).ack_lost == [first.ack_id]
-        in_time = pb.AcknowledgeRequest(group=GROUP, ack=[again.ack_id])
-        assert not (await listeners[2].acknowledge(ANYBODY, in_time, None)).ack_lost
-        await cluster.stop()
-
-    simulate(run())
+async def test_a_record_is_redelivered_after_its_ack_deadline() -> None:
+    cluster = await small_cluster(1)
+    await Publisher(cluster, Journal(), "a").publish("a", 1)
+    listeners = [
+        GrpcPull(each.pulls, each.admin, each.authorizer, each.environment.counters.traffic)
+        for each in cluster.brokers()
+    ]
+    wanted = pb.PullRequest(group=GROUP, topics=[TOPIC], ack_deadline_ms=DEADLINE_MS)
+    (first,) = (await listeners[0].pull(ANYBODY, wanted, None)).records
+    began_s = asyncio.get_running_loop().time()
+    (again,) = (await listeners[1].pull(ANYBODY, pb.PullRequest(group=GROUP), None)).records
+    assert asyncio.get_running_loop().time() - began_s >= 0.9 * DEADLINE_MS / 1000
+    assert (first.delivery, again.delivery) == (1, 2)
+    late = pb.AcknowledgeRequest(group=GROUP, ack=[first.ack_id])
+    assert (await listeners[2].acknowledge(ANYBODY, late, None)).ack_lost == [first.ack_id]
+    in_time = pb.AcknowledgeRequest(group=GROUP, ack=[again.ack_id])
+    assert not (await listeners[2].acknowledge(ANYBODY, in_time, None)).ack_lost
+    await cluster.stop()
 
 
 async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
@@ -180,26 +169,23 @@ async def move_coordinator(cluster: SimCluster, node_id: int) -> None:
 
 
 @pytest.mark.parametrize("seed", seeds(5))
-def test_a_new_coordinator_delivers_at_once_and_no_acknowledgement_is_lost(seed: int) -> None:
+async def test_a_new_coordinator_delivers_at_once_and_no_acknowledgement_is_lost(seed: int) -> None:
     """The coordinator moves like this after each restart of a node, when the node leads its partitions again."""
 
-    async def run() -> None:
-        cluster = await small_cluster(seed)
-        journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
-        scripts = [Script(cluster, journal, name) for name in ("one", "two")]
-        async with asyncio.TaskGroup() as tasks:
-            publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
-            for each in scripts:
-                tasks.create_task(each.run(stop))
-            await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
-            for node_id in (1, 2, 3, 1, 2, 3):
-                await move_coordinator(cluster, node_id)
-                before = journal.delivered
-                await until(lambda before=before: journal.delivered > before + 5, MOVED_S, "more records")
-            enough.set()
-            await asyncio.wait((publishing,))
-            await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
-            stop.set()
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await small_cluster(seed)
+    journal, stop, enough = Journal(), asyncio.Event(), asyncio.Event()
+    scripts = [Script(cluster, journal, name) for name in ("one", "two")]
+    async with asyncio.TaskGroup() as tasks:
+        publishing = tasks.create_task(Publisher(cluster, journal, "abcdef").run(enough))
+        for each in scripts:
+            tasks.create_task(each.run(stop))
+        await until(lambda: journal.delivered > 20, SETTLE_S, "the first records")
+        for node_id in (1, 2, 3, 1, 2, 3):
+            await move_coordinator(cluster, node_id)
+            before = journal.delivered
+            await until(lambda before=before: journal.delivered > before + 5, MOVED_S, "more records")
+        enough.set()
+        await asyncio.wait((publishing,))
+        await until(lambda: journal.published <= journal.kept, SETTLE_S, "the end of all")
+        stop.set()
+    await cluster.stop()

@@ -11,7 +11,6 @@ from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
-from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
@@ -40,26 +39,22 @@ async def pull(broker: Broker, group: str) -> int:
 
 
 @pytest.mark.parametrize("call", ["Consume", "Pull"])
-def test_a_record_counts_once_and_only_when_it_is_delivered(call: str) -> None:
+@pytest.mark.virtual_time
+async def test_a_record_counts_once_and_only_when_it_is_delivered(call: str) -> None:
     """One node has the only replica, and the other two read from it. All read more than they deliver."""
 
-    async def run() -> None:
-        cluster = await small_cluster(1)
-        brokers = cluster.brokers()
-        topic = NewTopic(name=TOPIC, partitions=1, replication_factor=1, configs={"min.insync.replicas": "1"})
-        await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
-        publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
-        records = [
-            log_pb2.Record(key_text=f"{number}", value_text=f"{1:0{VALUE_BYTES}}") for number in range(PUBLISHED)
-        ]
-        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
-        for broker in brokers:
-            group, line = f"group-{broker.node_id}", Line(cluster.stream("client"), Journal())
-            assert await (consume(broker, group, line) if call == "Consume" else pull(broker, group)) == DELIVERED
-        for broker in brokers:
-            counters = broker.environment.counters.traffic.total()
-            assert counters.records_out == DELIVERED
-            assert VALUE_BYTES <= counters.bytes_out / DELIVERED < VALUE_BYTES + 30
-        await cluster.stop()
-
-    simulate(run())
+    cluster = await small_cluster(1)
+    brokers = cluster.brokers()
+    topic = NewTopic(name=TOPIC, partitions=1, replication_factor=1, configs={"min.insync.replicas": "1"})
+    await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
+    publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
+    records = [log_pb2.Record(key_text=f"{number}", value_text=f"{1:0{VALUE_BYTES}}") for number in range(PUBLISHED)]
+    await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
+    for broker in brokers:
+        group, line = f"group-{broker.node_id}", Line(cluster.stream("client"), Journal())
+        assert await (consume(broker, group, line) if call == "Consume" else pull(broker, group)) == DELIVERED
+    for broker in brokers:
+        counters = broker.environment.counters.traffic.total()
+        assert counters.records_out == DELIVERED
+        assert VALUE_BYTES <= counters.bytes_out / DELIVERED < VALUE_BYTES + 30
+    await cluster.stop()

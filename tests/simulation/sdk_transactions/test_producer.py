@@ -11,7 +11,6 @@ from ottla.client.coordinator_link import CoordinatorLink
 from ottla.cluster.listeners.grpc.groups import GrpcGroups
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.kraft.metadata.acls import Operation, ResourceKind
-from ottla.lab.loop import simulate
 from ottla.lab.sim_channels import CLIENT
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import common_pb2, groups_pb2
@@ -209,36 +208,28 @@ def test_a_node_that_ignores_transactional_ids_is_noticed(monkeypatch: pytest.Mo
     with_clients(scenario)
 
 
-def test_a_cluster_at_level_2_says_how_to_raise_it() -> None:
-    async def run() -> None:
-        async with running(SimCluster(1, 1, initial_metadata_level=2)) as clients:
-            with pytest.raises(BrokerError, match="raise-level"):
-                await clients.producer()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_cluster_at_level_2_says_how_to_raise_it() -> None:
+    async with running(SimCluster(1, 1, initial_metadata_level=2)) as clients:
+        with pytest.raises(BrokerError, match="raise-level"):
+            await clients.producer()
 
 
-def test_each_request_needs_the_right_to_write_with_the_transactional_id() -> None:
-    async def run() -> None:
-        cluster = SimCluster(1, 1, authorizer_class_name="standard", allow_everyone_if_no_acl_found=True)
-        async with running(cluster) as clients:
-            await clients.fill_source(b"1")
-            writer, committer, consumer = (
-                await clients.producer("a"),
-                await clients.producer("b"),
-                await clients.member(),
-            )
-            await consumer.poll(10)
-            denial = deny(Operation.WRITE, ResourceKind.TRANSACTIONAL_ID, "*", "User:*")
-            await cluster.brokers()[0].acls.create_acls(THIS_BROKER, [denial], 1.0)
-            denied = "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
-            with pytest.raises(BrokerError, match=denied):
-                await clients.producer()
-            with pytest.raises(BrokerError, match=denied):
-                await write(writer, b"denied")
-            with pytest.raises(BrokerError, match=denied):
-                async with committer.transaction(consumer):
-                    pass
-            assert (await clients.end(TARGET), await clients.committed()) == (0, None)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_each_request_needs_the_right_to_write_with_the_transactional_id() -> None:
+    cluster = SimCluster(1, 1, authorizer_class_name="standard", allow_everyone_if_no_acl_found=True)
+    async with running(cluster) as clients:
+        await clients.fill_source(b"1")
+        writer, committer, consumer = (await clients.producer("a"), await clients.producer("b"), await clients.member())
+        await consumer.poll(10)
+        denial = deny(Operation.WRITE, ResourceKind.TRANSACTIONAL_ID, "*", "User:*")
+        await cluster.brokers()[0].acls.create_acls(THIS_BROKER, [denial], 1.0)
+        denied = "TRANSACTIONAL_ID_AUTHORIZATION_FAILED"
+        with pytest.raises(BrokerError, match=denied):
+            await clients.producer()
+        with pytest.raises(BrokerError, match=denied):
+            await write(writer, b"denied")
+        with pytest.raises(BrokerError, match=denied):
+            async with committer.transaction(consumer):
+                pass
+        assert (await clients.end(TARGET), await clients.committed()) == (0, None)

@@ -1,6 +1,5 @@
 """Events stay bounded, are the same on all nodes, and name only what the caller may see."""
 
-import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 from uuid import UUID
@@ -76,25 +75,22 @@ def test_the_earliest_report_of_an_entry_is_kept_and_a_known_one_is_not_passed_o
     assert buffer.events_after(sequence) == []
 
 
-def test_events_and_failovers_name_only_topics_that_the_caller_may_describe() -> None:
-    async def scenario() -> None:
-        async def fetch_events() -> list[int]:
-            return []
+async def test_events_and_failovers_name_only_topics_that_the_caller_may_describe() -> None:
+    async def fetch_events() -> list[int]:
+        return []
 
-        buffer = EventBuffer()
-        partitions = EventPartition("orders", 0, 2, 1), EventPartition("salaries", 0, 2, 1)
-        buffer.add_event(ClusterEvent(5, "fenced", 2, 1, offset=7))
-        buffer.add_event(ClusterEvent(6, "takeover", 2, 1, partitions=partitions))
-        acls = [allow(Operation.DESCRIBE, CLUSTER), allow(Operation.DESCRIBE, TOPIC, "orders")]
-        exchange = cast("Any", SimpleNamespace(buffer=buffer, fetch_events=fetch_events))
-        routes, caller = EventRoutes(exchange, loaded(MetadataCache(image_of(acls)))), Caller(ANONYMOUS, "::1", "", "")
-        for shown in (
-            await routes.list_events(caller, EventsRequest()),
-            await routes.list_failovers(caller, FailoversRequest()),
-        ):
-            assert "orders" in repr(shown)
-            assert "salaries" not in repr(shown)
-        with pytest.raises(AuthorizationError):
-            await routes.list_events(caller._replace(principal="User:eve"), EventsRequest())
-
-    asyncio.run(scenario())
+    buffer = EventBuffer()
+    partitions = EventPartition("orders", 0, 2, 1), EventPartition("salaries", 0, 2, 1)
+    buffer.add_event(ClusterEvent(5, "fenced", 2, 1, offset=7))
+    buffer.add_event(ClusterEvent(6, "takeover", 2, 1, partitions=partitions))
+    acls = [allow(Operation.DESCRIBE, CLUSTER), allow(Operation.DESCRIBE, TOPIC, "orders")]
+    exchange = cast("Any", SimpleNamespace(buffer=buffer, fetch_events=fetch_events))
+    routes, caller = EventRoutes(exchange, loaded(MetadataCache(image_of(acls)))), Caller(ANONYMOUS, "::1", "", "")
+    for shown in (
+        await routes.list_events(caller, EventsRequest()),
+        await routes.list_failovers(caller, FailoversRequest()),
+    ):
+        assert "orders" in repr(shown)
+        assert "salaries" not in repr(shown)
+    with pytest.raises(AuthorizationError):
+        await routes.list_events(caller._replace(principal="User:eve"), EventsRequest())

@@ -4,23 +4,22 @@ import asyncio
 import inspect
 from unittest.mock import Mock
 
+import pytest
+
 from ottla.cluster.messaging.consumers.consumer_registry import ConsumerRegistry
-from ottla.lab.loop import simulate
 
 
-def test_work_that_a_stopping_node_has_not_begun_is_closed() -> None:
+@pytest.mark.virtual_time
+async def test_work_that_a_stopping_node_has_not_begun_is_closed() -> None:
     """Otherwise Python logs that its coroutine was never awaited."""
 
-    async def run() -> None:
-        work, dependencies = asyncio.sleep(1), Mock()
+    work, dependencies = asyncio.sleep(1), Mock()
 
-        async def run_epochs() -> None:
-            registry.supervise(work, "billing")
-            raise asyncio.CancelledError
+    async def run_epochs() -> None:
+        registry.supervise(work, "billing")
+        raise asyncio.CancelledError
 
-        dependencies.service_epoch.run_epochs = run_epochs
-        registry = ConsumerRegistry(dependencies, None)
-        await asyncio.gather(registry.run_consumers(), return_exceptions=True)
-        assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED
-
-    simulate(run())
+    dependencies.service_epoch.run_epochs = run_epochs
+    registry = ConsumerRegistry(dependencies, None)
+    await asyncio.gather(registry.run_consumers(), return_exceptions=True)
+    assert inspect.getcoroutinestate(work) == inspect.CORO_CLOSED

@@ -49,14 +49,12 @@ def test_a_hanging_join_delays_others_only_briefly() -> None:
     assert both_s == pytest.approx(0.2, abs=0.01)
 
 
-def test_a_queued_join_can_time_out() -> None:
-    async def run() -> None:
-        join_limiter, loop = JoinLimiter(), asyncio.get_running_loop()
-        busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(MAX_CONCURRENT_JOINS)]
-        await asyncio.sleep(0)
-        with pytest.raises(TimeoutError):
-            async with join_limiter.turn(max_wait_s=0.1):
-                pass
-        await asyncio.wait(busy)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_queued_join_can_time_out() -> None:
+    join_limiter, loop = JoinLimiter(), asyncio.get_running_loop()
+    busy = [loop.create_task(passing(join_limiter, 0.3, [])) for _ in range(MAX_CONCURRENT_JOINS)]
+    await asyncio.sleep(0)
+    with pytest.raises(TimeoutError):
+        async with join_limiter.turn(max_wait_s=0.1):
+            pass
+    await asyncio.wait(busy)

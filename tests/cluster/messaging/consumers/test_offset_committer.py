@@ -13,6 +13,8 @@ from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from tests.support.callers import ANYBODY
 
+pytestmark = pytest.mark.virtual_time
+
 
 def finished_worker() -> Mock:
     """Return a worker whose first record is finished."""
@@ -20,48 +22,42 @@ def finished_worker() -> Mock:
 
 
 @pytest.mark.parametrize("codes", [[0], [ErrorCode.STALE_MEMBER_EPOCH, 0]], ids=["at once", "after a rebalance"])
-def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(codes: list[int]) -> None:
-    async def run() -> None:
-        outcomes_before: list[Any] = []
+async def test_an_acknowledgement_is_confirmed_after_its_offset_is_committed(codes: list[int]) -> None:
+    outcomes_before: list[Any] = []
 
-        async def commit(*_: object) -> Sequence[int]:
-            outcomes_before.append(committer.take_outcomes())
-            return [codes[len(outcomes_before) - 1]]
+    async def commit(*_: object) -> Sequence[int]:
+        outcomes_before.append(committer.take_outcomes())
+        return [codes[len(outcomes_before) - 1]]
 
-        groups: Any = SimpleNamespace(commit=commit)
-        member: Any = SimpleNamespace(ref=None)
-        worker = finished_worker()
-        changed = asyncio.Event()
-        committer = OffsetCommitter(groups, ANYBODY, "g", member, changed)
-        committer.add_ack(worker.dispatcher, "ack")
-        committer.schedule_commit()
-        changed.clear()
-        running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
-        await asyncio.sleep(10)
-        assert changed.is_set()
-        running.cancel()
-        assert outcomes_before == [([], [])] * len(codes)
-        assert committer.take_outcomes() == (["ack"], [])
-
-    simulate(run())
+    groups: Any = SimpleNamespace(commit=commit)
+    member: Any = SimpleNamespace(ref=None)
+    worker = finished_worker()
+    changed = asyncio.Event()
+    committer = OffsetCommitter(groups, ANYBODY, "g", member, changed)
+    committer.add_ack(worker.dispatcher, "ack")
+    committer.schedule_commit()
+    changed.clear()
+    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
+    await asyncio.sleep(10)
+    assert changed.is_set()
+    running.cancel()
+    assert outcomes_before == [([], [])] * len(codes)
+    assert committer.take_outcomes() == (["ack"], [])
 
 
-def test_an_acknowledgement_that_arrives_during_a_commit_waits_for_the_next() -> None:
-    async def run() -> None:
-        async def commit(*_: object) -> Sequence[int]:
-            committer.add_ack(worker.dispatcher, "late")
-            return [0]
+async def test_an_acknowledgement_that_arrives_during_a_commit_waits_for_the_next() -> None:
+    async def commit(*_: object) -> Sequence[int]:
+        committer.add_ack(worker.dispatcher, "late")
+        return [0]
 
-        worker = finished_worker()
-        committer = OffsetCommitter(Mock(commit=commit), ANYBODY, "g", Mock(), asyncio.Event())
-        committer.add_ack(worker.dispatcher, "early")
-        committer.schedule_commit()
-        running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
-        await asyncio.sleep(10)
-        running.cancel()
-        assert committer.take_outcomes() == (["early"], [])
-
-    simulate(run())
+    worker = finished_worker()
+    committer = OffsetCommitter(Mock(commit=commit), ANYBODY, "g", Mock(), asyncio.Event())
+    committer.add_ack(worker.dispatcher, "early")
+    committer.schedule_commit()
+    running = asyncio.get_running_loop().create_task(committer.run_offset_commits([worker]))
+    await asyncio.sleep(10)
+    running.cancel()
+    assert committer.take_outcomes() == (["early"], [])
 
 
 def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
@@ -90,23 +86,22 @@ def test_a_slow_commit_does_not_overwrite_a_later_one() -> None:
 @pytest.mark.parametrize(
     ("clients_wait", "is_alone", "expected"), [(False, False, 15), (True, False, 30), (True, True, 60)]
 )
-def test_commits_follow_each_other_sooner_if_clients_wait(clients_wait: bool, is_alone: bool, expected: int) -> None:
+async def test_commits_follow_each_other_sooner_if_clients_wait(
+    clients_wait: bool, is_alone: bool, expected: int
+) -> None:
     """The simulated time is enough for 60 commits without pauses."""
 
-    async def run() -> None:
-        async def commit(*_: object) -> Sequence[int]:
-            await asyncio.sleep(0.01)
-            if not is_alone:
-                committer.add_ack(worker.dispatcher, "of another client")
-            committer.schedule_commit()
-            return [0]
-
-        worker, groups = finished_worker(), Mock(commit=AsyncMock(side_effect=commit))
-        committer = OffsetCommitter(groups, ANYBODY, "g", Mock(), asyncio.Event())
+    async def commit(*_: object) -> Sequence[int]:
+        await asyncio.sleep(0.01)
+        if not is_alone:
+            committer.add_ack(worker.dispatcher, "of another client")
         committer.schedule_commit()
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(0.595):
-                await committer.run_offset_commits([worker], clients_wait=clients_wait)
-        assert groups.commit.call_count == expected
+        return [0]
 
-    simulate(run())
+    worker, groups = finished_worker(), Mock(commit=AsyncMock(side_effect=commit))
+    committer = OffsetCommitter(groups, ANYBODY, "g", Mock(), asyncio.Event())
+    committer.schedule_commit()
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(0.595):
+            await committer.run_offset_commits([worker], clients_wait=clients_wait)
+    assert groups.commit.call_count == expected

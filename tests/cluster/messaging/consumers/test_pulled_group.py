@@ -9,7 +9,6 @@ import pytest
 from ottla.cluster.messaging.consumers import pulled_group
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.messaging.consumers.pulled_group import PulledGroup
-from ottla.lab.loop import simulate
 
 
 class Leaver:
@@ -47,37 +46,33 @@ def test_an_idle_group_leaves_once_without_blocking(monkeypatch: pytest.MonkeyPa
     asyncio.run(run())
 
 
-def test_an_acknowledgement_can_be_repeated_after_its_call_was_cancelled() -> None:
-    async def run() -> None:
-        consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
-        consumer.commits.take_outcomes.return_value = ["id"], []
-        group = PulledGroup(consumer, Mock())
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(1):
-                await group.acknowledge(["id"])
-        running = asyncio.get_running_loop().create_task(group.run_until_idle())
-        assert await group.acknowledge(["id"]) == []
-        running.cancel()
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_an_acknowledgement_can_be_repeated_after_its_call_was_cancelled() -> None:
+    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer.commits.take_outcomes.return_value = ["id"], []
+    group = PulledGroup(consumer, Mock())
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1):
+            await group.acknowledge(["id"])
+    running = asyncio.get_running_loop().create_task(group.run_until_idle())
+    assert await group.acknowledge(["id"]) == []
+    running.cancel()
 
 
-def test_settled_leases_are_forgotten_before_their_deadline() -> None:
+@pytest.mark.virtual_time
+async def test_settled_leases_are_forgotten_before_their_deadline() -> None:
     """A deadline may be twelve hours away."""
 
-    async def run() -> None:
-        consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
-        consumer.commits.take_outcomes.return_value = [], []
-        consumer.take_records.side_effect = ([Mock(ack_id=f"{number}", size=1)] for number in range(100))
-        group = PulledGroup(consumer, Mock())
-        await group.pull("unsettled", 1, 1, 1.0, 10.0)
-        for number in range(1, 100):
-            await group.pull(f"{number}", 1, 1, 1.0, 43_200.0)
-            group.return_unprocessed(f"{number}")
-        assert len(group._deadlines) <= 4
-        running = asyncio.get_running_loop().create_task(group.run_until_idle())
-        await asyncio.sleep(11)
-        running.cancel()
-        consumer.records.nack.assert_called_once_with("0", 0, reject=False)
-
-    simulate(run())
+    consumer = Mock(changed=asyncio.Event(), state=ConsumerState())
+    consumer.commits.take_outcomes.return_value = [], []
+    consumer.take_records.side_effect = ([Mock(ack_id=f"{number}", size=1)] for number in range(100))
+    group = PulledGroup(consumer, Mock())
+    await group.pull("unsettled", 1, 1, 1.0, 10.0)
+    for number in range(1, 100):
+        await group.pull(f"{number}", 1, 1, 1.0, 43_200.0)
+        group.return_unprocessed(f"{number}")
+    assert len(group._deadlines) <= 4
+    running = asyncio.get_running_loop().create_task(group.run_until_idle())
+    await asyncio.sleep(11)
+    running.cancel()
+    consumer.records.nack.assert_called_once_with("0", 0, reject=False)

@@ -28,6 +28,8 @@ from tests.storage.batches import batch, values_of
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 COMMIT_S = 0.01
 
 
@@ -64,53 +66,44 @@ def test_nothing_is_appended_after_a_request_that_must_be_retried() -> None:
     assert values_of(partition.log) == []
 
 
-def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
-    async def run() -> None:
-        partition = leading()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
-        first, other = (
-            PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)])
-            for value in (b"one", b"two")
-        )
-        partition.on_append.add(lambda: flush(partition))
-        assert await leader.handle_rpc(first) == await leader.handle_rpc(first) == CommittedBatches([0])
-        refused = (await leader.handle_rpc(other)).refusal
-        assert refused is not None
-        assert (refused.code, refused.retriable) == (ErrorCode.INVALID_RECORD, False)
-        assert "its own id" in refused.message
-        assert values_of(partition.log) == [b"one"]
-
-    simulate(run())
+async def test_a_reused_request_id_is_rejected_and_the_original_stays() -> None:
+    partition = leading()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    first, other = (
+        PublishBatches(ANYBODY, "t", 0, 100, [batch(value, producer_id=id_of("used"), base_sequence=0)])
+        for value in (b"one", b"two")
+    )
+    partition.on_append.add(lambda: flush(partition))
+    assert await leader.handle_rpc(first) == await leader.handle_rpc(first) == CommittedBatches([0])
+    refused = (await leader.handle_rpc(other)).refusal
+    assert refused is not None
+    assert (refused.code, refused.retriable) == (ErrorCode.INVALID_RECORD, False)
+    assert "its own id" in refused.message
+    assert values_of(partition.log) == [b"one"]
 
 
-def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
-    async def run() -> None:
-        partition = leading()
-        service = ProduceService(Served(lambda *_: partition), SetClock())
-        forged = bytes(sent("order-1").batches[0])
-        for batches in (forged, batch(b"first") + forged):
-            (result,) = service.append_records(ANYBODY, [PartitionBatches("t", 0, batches)], 1)
-            assert "reserved" in str(result.error)
-        assert values_of(partition.log) == []
-
-    simulate(run())
+async def test_a_producer_cannot_take_the_request_id_of_somebody_else() -> None:
+    partition = leading()
+    service = ProduceService(Served(lambda *_: partition), SetClock())
+    forged = bytes(sent("order-1").batches[0])
+    for batches in (forged, batch(b"first") + forged):
+        (result,) = service.append_records(ANYBODY, [PartitionBatches("t", 0, batches)], 1)
+        assert "reserved" in str(result.error)
+    assert values_of(partition.log) == []
 
 
-def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
+async def test_a_repeat_waits_for_the_commit_of_the_first() -> None:
     """An appended record is not committed yet: it can be lost with the leader after its offset was returned."""
 
-    async def run() -> None:
-        partition = leading()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
-        async with asyncio.TaskGroup() as tasks:
-            both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
-            await asyncio.sleep(0.01)
-            assert not any(each.done() for each in both)
-            flush(partition)
-        assert [each.result() for each in both] == [CommittedBatches([0])] * 2
-        assert values_of(partition.log) == [b"one"]
-
-    simulate(run())
+    partition = leading()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    async with asyncio.TaskGroup() as tasks:
+        both = [tasks.create_task(leader.handle_rpc(sent("one"))) for _ in range(2)]
+        await asyncio.sleep(0.01)
+        assert not any(each.done() for each in both)
+        flush(partition)
+    assert [each.result() for each in both] == [CommittedBatches([0])] * 2
+    assert values_of(partition.log) == [b"one"]
 
 
 def test_a_commit_timeout_returns_no_offset_and_is_retriable() -> None:
@@ -149,71 +142,59 @@ def test_records_that_the_topic_does_not_take_are_refused_before_they_are_sent()
         simulate(handler.check_size("t", bytes(4_000_000)))
 
 
-def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None:
-    async def run() -> None:
-        partition, writes = leading(), Mock()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
-        partition.on_append.add(writes)
-        partition.on_append.add(lambda: flush(partition))
-        batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
-        committed = await leader.handle_rpc(PublishBatches(ANYBODY, "t", 0, 100, batches[:7]))
-        assert (committed, writes.call_count) == (CommittedBatches([0, 1, 3, 6, 10, 15, 21]), 1)
-        again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]])
-        assert await leader.handle_rpc(again) == CommittedBatches([28, 3, 28])
-        assert partition.log.log_end_offset == 36
-
-    simulate(run())
+async def test_the_batches_of_a_round_share_one_write_unless_one_is_repeated() -> None:
+    partition, writes = leading(), Mock()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    partition.on_append.add(writes)
+    partition.on_append.add(lambda: flush(partition))
+    batches = [batch(*[b"v"] * count, producer_id=id_of(str(count)), base_sequence=0) for count in range(1, 9)]
+    committed = await leader.handle_rpc(PublishBatches(ANYBODY, "t", 0, 100, batches[:7]))
+    assert (committed, writes.call_count) == (CommittedBatches([0, 1, 3, 6, 10, 15, 21]), 1)
+    again = PublishBatches(ANYBODY, "t", 0, 100, [batches[7], batches[2], batches[7]])
+    assert await leader.handle_rpc(again) == CommittedBatches([28, 3, 28])
+    assert partition.log.log_end_offset == 36
 
 
-def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the_next_write() -> None:
-    async def run() -> None:
-        loop, partition, writes = asyncio.get_running_loop(), leading(), Mock()
-        leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
-        partition.on_append.add(writes)
-        partition.on_append.add(partial(flush_later, partition))
+async def test_the_requests_of_all_callers_that_arrive_during_a_commit_share_the_next_write() -> None:
+    loop, partition, writes = asyncio.get_running_loop(), leading(), Mock()
+    leader = PublishLeader(ProduceService(Served(lambda *_: partition), SetClock()), Mock())
+    partition.on_append.add(writes)
+    partition.on_append.add(partial(flush_later, partition))
 
-        async def publish(number: int) -> CommittedBatches:
-            await asyncio.sleep(number * COMMIT_S / 10)
-            request = replace(sent(f"{number}a", f"{number}b"), caller=ANYBODY._replace(host=str(number)))
-            return await leader.handle_rpc(request)
+    async def publish(number: int) -> CommittedBatches:
+        await asyncio.sleep(number * COMMIT_S / 10)
+        request = replace(sent(f"{number}a", f"{number}b"), caller=ANYBODY._replace(host=str(number)))
+        return await leader.handle_rpc(request)
 
-        began_s = loop.time()
-        await leader.handle_rpc(sent("alone"))
-        assert loop.time() - began_s == pytest.approx(COMMIT_S)
-        replies = await asyncio.gather(*map(publish, range(10)))
-        assert [offset for reply in replies for offset in reply.offsets] == list(range(1, 21))
-        assert writes.call_count == 3
-
-    simulate(run())
+    began_s = loop.time()
+    await leader.handle_rpc(sent("alone"))
+    assert loop.time() - began_s == pytest.approx(COMMIT_S)
+    replies = await asyncio.gather(*map(publish, range(10)))
+    assert [offset for reply in replies for offset in reply.offsets] == list(range(1, 21))
+    assert writes.call_count == 3
 
 
-def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at_most() -> None:
-    async def run() -> None:
-        loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
-        lead(stuck, 1)
-        leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock())
-        healthy.on_append.add(partial(flush_later, healthy))
-        await leader.handle_rpc(sent("first"))
-        never = asyncio.create_task(leader.handle_rpc(replace(sent("never"), partition=1)))
-        await asyncio.sleep(COMMIT_S / 10)
-        began_s = loop.time()
-        assert await leader.handle_rpc(sent("second")) == CommittedBatches([1])
-        assert loop.time() - began_s < 3 * COMMIT_S
-        refusal = (await never).refusal
-        assert refusal is not None
-        assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
-
-    simulate(run())
+async def test_a_partition_that_cannot_commit_holds_up_others_for_two_commits_at_most() -> None:
+    loop, healthy, stuck = asyncio.get_running_loop(), leading(), replica(1, 1)
+    lead(stuck, 1)
+    leader = PublishLeader(ProduceService(Served(lambda _, index: (healthy, stuck)[index]), SetClock()), Mock())
+    healthy.on_append.add(partial(flush_later, healthy))
+    await leader.handle_rpc(sent("first"))
+    never = asyncio.create_task(leader.handle_rpc(replace(sent("never"), partition=1)))
+    await asyncio.sleep(COMMIT_S / 10)
+    began_s = loop.time()
+    assert await leader.handle_rpc(sent("second")) == CommittedBatches([1])
+    assert loop.time() - began_s < 3 * COMMIT_S
+    refusal = (await never).refusal
+    assert refusal is not None
+    assert (refusal.code, refusal.retriable) == (ErrorCode.REQUEST_TIMED_OUT, True)
 
 
-def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
-    async def run() -> None:
-        partition = leading()
-        find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
-        leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
-        partition.on_append.add(lambda: flush(partition))
-        with pytest.raises(KeyError):
-            await leader.handle_rpc(sent("one"))
-        assert await leader.handle_rpc(sent("one")) == CommittedBatches([0])
-
-    simulate(run())
+async def test_a_bug_in_a_round_fails_its_requests_but_not_later_ones() -> None:
+    partition = leading()
+    find = Mock(side_effect=[KeyError("bug"), *[partition] * 10])
+    leader = PublishLeader(ProduceService(Served(find), SetClock()), Mock())
+    partition.on_append.add(lambda: flush(partition))
+    with pytest.raises(KeyError):
+        await leader.handle_rpc(sent("one"))
+    assert await leader.handle_rpc(sent("one")) == CommittedBatches([0])

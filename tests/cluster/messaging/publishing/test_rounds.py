@@ -139,14 +139,12 @@ async def test_a_hanging_leader_delays_no_other_and_each_batch_has_its_own_deadl
     assert hanging.log == ["a"]
 
 
-def test_a_node_that_stops_fails_what_waits() -> None:
-    async def run() -> None:
-        rounds = PublishRounds()
-        leader, running = Leader(rounds), asyncio.create_task(rounds.run_rounds())
-        await asyncio.sleep(0)
-        before = leader.submit("a")
-        running.cancel()
-        assert isinstance(await before, PublishNotConfirmedError)
-        assert isinstance(await leader.submit("b"), PublishNotConfirmedError)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_node_that_stops_fails_what_waits() -> None:
+    rounds = PublishRounds()
+    leader, running = Leader(rounds), asyncio.create_task(rounds.run_rounds())
+    await asyncio.sleep(0)
+    before = leader.submit("a")
+    running.cancel()
+    assert isinstance(await before, PublishNotConfirmedError)
+    assert isinstance(await leader.submit("b"), PublishNotConfirmedError)

@@ -29,6 +29,8 @@ from tests.cluster.security.authentication.logins_lab import LinesInMemory
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 ORDERS = ConfigResource(ResourceType.TOPIC, "orders")
 REFUSED = Refusal(ErrorCode.INVALID_CONFIG, "no", retriable=False)
 
@@ -37,57 +39,48 @@ def denied(name: str) -> AuditEvent:
     return AuditEvent.of_caller(AuditKind.DENIED, ANYBODY, resource=name)
 
 
-def test_a_flood_while_the_sink_fails_is_counted_and_displaces_no_change() -> None:
-    async def run() -> None:
-        sink = LinesInMemory()
-        sink.error = OSError("the disk is full")
-        audit = AuditLog(7, SetClock(wall=0), sink)
-        async with asyncio.TaskGroup() as tasks:
-            writing = tasks.create_task(audit.run_audit_writer())
-            for number in range(FREQUENT_MAX + 50):
-                audit.record_event(denied(str(number)))
-            await asyncio.sleep(5)
-            audit.record_event(AuditEvent(AuditKind.ACL_DELETED))
-            audit.record_event(denied("late"))
-            sink.error = None
-            await asyncio.sleep(5)
-            writing.cancel()
-        kinds = [each["event"] for each in sink.lines]
-        assert (kinds.count("denied"), kinds.count("acl_deleted")) == (FREQUENT_MAX, 1)
-        assert sum(each["count"] for each in sink.lines if each["event"] == "dropped") == audit.counters.dropped == 51
-        assert audit.counters.events["denied"] == FREQUENT_MAX + 51
-        assert (sink.lines[0]["time"], sink.lines[0]["node"]) == ("1970-01-01T00:00:00.000+00:00", 7)
-
-    simulate(run())
+async def test_a_flood_while_the_sink_fails_is_counted_and_displaces_no_change() -> None:
+    sink = LinesInMemory()
+    sink.error = OSError("the disk is full")
+    audit = AuditLog(7, SetClock(wall=0), sink)
+    async with asyncio.TaskGroup() as tasks:
+        writing = tasks.create_task(audit.run_audit_writer())
+        for number in range(FREQUENT_MAX + 50):
+            audit.record_event(denied(str(number)))
+        await asyncio.sleep(5)
+        audit.record_event(AuditEvent(AuditKind.ACL_DELETED))
+        audit.record_event(denied("late"))
+        sink.error = None
+        await asyncio.sleep(5)
+        writing.cancel()
+    kinds = [each["event"] for each in sink.lines]
+    assert (kinds.count("denied"), kinds.count("acl_deleted")) == (FREQUENT_MAX, 1)
+    assert sum(each["count"] for each in sink.lines if each["event"] == "dropped") == audit.counters.dropped == 51
+    assert audit.counters.events["denied"] == FREQUENT_MAX + 51
+    assert (sink.lines[0]["time"], sink.lines[0]["node"]) == ("1970-01-01T00:00:00.000+00:00", 7)
 
 
-def test_events_go_to_the_fallback_while_the_sink_fails_and_at_the_end() -> None:
-    async def run() -> None:
-        topic, file = LinesInMemory(), LinesInMemory()
-        audit = AuditLog(1, SetClock(), topic, file)
-        for name, error in (("before", None), ("during", InternalTopicError("no leader")), ("after", None)):
-            topic.error = error
-            audit.record_event(denied(name))
-            await audit.flush_events()
-        audit.record_event(denied("last"))
-        await audit.flush_to_fallback()
-        assert [line["resource"] for line in topic.lines] == ["before", "after"]
-        assert [line["resource"] for line in file.lines] == ["during", "last"]
-
-    simulate(run())
+async def test_events_go_to_the_fallback_while_the_sink_fails_and_at_the_end() -> None:
+    topic, file = LinesInMemory(), LinesInMemory()
+    audit = AuditLog(1, SetClock(), topic, file)
+    for name, error in (("before", None), ("during", InternalTopicError("no leader")), ("after", None)):
+        topic.error = error
+        audit.record_event(denied(name))
+        await audit.flush_events()
+    audit.record_event(denied("last"))
+    await audit.flush_to_fallback()
+    assert [line["resource"] for line in topic.lines] == ["before", "after"]
+    assert [line["resource"] for line in file.lines] == ["during", "last"]
 
 
-def test_repetitions_become_one_line_and_long_names_are_cut() -> None:
-    async def run() -> None:
-        sink = LinesInMemory()
-        audit = AuditLog(1, SetClock(), sink)
-        for times in (3, 1):
-            for _ in range(times):
-                audit.record_event(denied("x" * 30_000))
-            await audit.flush_events()
-        assert [(len(each["resource"]), each.get("count")) for each in sink.lines] == [(303, 3), (303, None)]
-
-    simulate(run())
+async def test_repetitions_become_one_line_and_long_names_are_cut() -> None:
+    sink = LinesInMemory()
+    audit = AuditLog(1, SetClock(), sink)
+    for times in (3, 1):
+        for _ in range(times):
+            audit.record_event(denied("x" * 30_000))
+        await audit.flush_events()
+    assert [(len(each["resource"]), each.get("count")) for each in sink.lines] == [(303, 3), (303, None)]
 
 
 def test_files_are_private_bounded_and_have_whole_lines(tmp_path: Path) -> None:
@@ -120,19 +113,16 @@ def test_only_accepted_changes_are_logged() -> None:
     ]
 
 
-def test_a_cancelled_change_is_logged_without_its_values() -> None:
-    async def run() -> None:
-        nothing: Any = None
-        admin = AdminService(1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing)
-        events: list[AuditEvent] = []
-        admin.on_change.add(lambda *change: events.extend(change_events(*change)))
-        request = AlterConfigs(changes=(ConfigChange(resource=ORDERS, set={"ssl.key.password": "canary"}),))
-        with pytest.raises(TimeoutError):
-            async with asyncio.timeout(1):
-                await admin.change(ANYBODY, request, None)
-        assert [each.detail for each in events] == ["unconfirmed: ssl.key.password=?"]
-
-    simulate(run())
+async def test_a_cancelled_change_is_logged_without_its_values() -> None:
+    nothing: Any = None
+    admin = AdminService(1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing)
+    events: list[AuditEvent] = []
+    admin.on_change.add(lambda *change: events.extend(change_events(*change)))
+    request = AlterConfigs(changes=(ConfigChange(resource=ORDERS, set={"ssl.key.password": "canary"}),))
+    with pytest.raises(TimeoutError):
+        async with asyncio.timeout(1):
+            await admin.change(ANYBODY, request, None)
+    assert [each.detail for each in events] == ["unconfirmed: ssl.key.password=?"]
 
 
 def test_only_the_audit_writer_may_write_the_topic() -> None:
@@ -146,18 +136,15 @@ def test_only_the_audit_writer_may_write_the_topic() -> None:
             check_not_internal(topic, writer)
 
 
-def test_a_flood_of_one_client_does_not_hide_another() -> None:
-    async def run() -> None:
-        sink = LinesInMemory()
-        audit = AuditLog(1, SetClock(), sink)
-        for number in range(3 * FREQUENT_MAX):
-            audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(client_id=str(number))))
-        audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(principal="User:admin")))
-        await audit.flush_events()
-        assert "User:admin" in [each.get("principal") for each in sink.lines]
-        assert not audit._of_client
-
-    simulate(run())
+async def test_a_flood_of_one_client_does_not_hide_another() -> None:
+    sink = LinesInMemory()
+    audit = AuditLog(1, SetClock(), sink)
+    for number in range(3 * FREQUENT_MAX):
+        audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(client_id=str(number))))
+    audit.record_event(AuditEvent.of_caller(AuditKind.LOGIN, ANYBODY._replace(principal="User:admin")))
+    await audit.flush_events()
+    assert "User:admin" in [each.get("principal") for each in sink.lines]
+    assert not audit._of_client
 
 
 def test_a_name_cannot_control_the_terminal_of_a_reader() -> None:

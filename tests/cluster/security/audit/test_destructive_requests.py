@@ -14,7 +14,6 @@ from ottla.cluster.services.group_audit import ADVANCES_PER_HOUR, GroupAudit
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acls import Operation
 from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, OFFSETS_TOPIC
-from ottla.lab.loop import simulate
 from ottla.v1 import admin_pb2 as pb
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,
@@ -33,6 +32,8 @@ from tests.cluster.security.authorization.secured import (
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
+pytestmark = pytest.mark.virtual_time
+
 
 def record_events(node: SecuredNode, monkeypatch: pytest.MonkeyPatch) -> list[AuditEvent]:
     events: list[AuditEvent] = []
@@ -47,46 +48,40 @@ async def reset(node: SecuredNode, offset: int) -> None:
     assert response.topics[0].partitions[0].error_code == ErrorCode.NONE
 
 
-def test_deletions_and_resets_are_audited(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
-            await node.set_acls(EVERYTHING)
-            await node.create("other", "shipping")
-            async with ottla.Producer(BOOTSTRAP) as producer:
-                await producer.send_and_wait("orders", b"one")
-            events = record_events(node, monkeypatch)
-            await reset(node, 1)
-            await admin.delete_records("orders", 0)
-            await admin.delete_group_offsets("billing", [ottla.TopicPartition("orders", 0)])
-            await admin.delete_group("shipping")
-            await admin.delete_topic("orders")
-            for refused in (admin.delete_group("missing"), admin.delete_topic("missing")):
-                with pytest.raises(OttlaError):
-                    await refused
-            assert [(event.event, event.resource, event.detail) for event in events] == [
-                ("offsets_reset", "group:billing", "orders-0 from 0 to 1"),
-                ("records_deleted", "topic:orders", "partition 0, before offset 1"),
-                ("offsets_deleted", "group:billing", "orders-0"),
-                ("group_deleted", "group:shipping", ""),
-                ("topic_deleted", "topic:orders", ""),
-            ]
-            assert {event.principal for event in events} == {"User:ANONYMOUS"}
-
-    simulate(run())
+async def test_deletions_and_resets_are_audited(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
+        await node.set_acls(EVERYTHING)
+        await node.create("other", "shipping")
+        async with ottla.Producer(BOOTSTRAP) as producer:
+            await producer.send_and_wait("orders", b"one")
+        events = record_events(node, monkeypatch)
+        await reset(node, 1)
+        await admin.delete_records("orders", 0)
+        await admin.delete_group_offsets("billing", [ottla.TopicPartition("orders", 0)])
+        await admin.delete_group("shipping")
+        await admin.delete_topic("orders")
+        for refused in (admin.delete_group("missing"), admin.delete_topic("missing")):
+            with pytest.raises(OttlaError):
+                await refused
+        assert [(event.event, event.resource, event.detail) for event in events] == [
+            ("offsets_reset", "group:billing", "orders-0 from 0 to 1"),
+            ("records_deleted", "topic:orders", "partition 0, before offset 1"),
+            ("offsets_deleted", "group:billing", "orders-0"),
+            ("group_deleted", "group:shipping", ""),
+            ("topic_deleted", "topic:orders", ""),
+        ]
+        assert {event.principal for event in events} == {"User:ANONYMOUS"}
 
 
-def test_a_consumer_without_membership_does_not_flood_the_log_but_its_rewinds_are_logged(
+async def test_a_consumer_without_membership_does_not_flood_the_log_but_its_rewinds_are_logged(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    async def run() -> None:
-        async with secured_node() as node:
-            await node.set_acls(EVERYTHING)
-            events = record_events(node, monkeypatch)
-            for offset in (*range(1, 51), 50, 7):
-                await reset(node, offset)
-            assert (len(events), events[-1].detail) == (ADVANCES_PER_HOUR + 1, "orders-0 from 50 to 7")
-
-    simulate(run())
+    async with secured_node() as node:
+        await node.set_acls(EVERYTHING)
+        events = record_events(node, monkeypatch)
+        for offset in (*range(1, 51), 50, 7):
+            await reset(node, offset)
+        assert (len(events), events[-1].detail) == (ADVANCES_PER_HOUR + 1, "orders-0 from 50 to 7")
 
 
 def test_a_cancelled_change_of_a_group_is_logged_as_unconfirmed() -> None:
@@ -98,42 +93,36 @@ def test_a_cancelled_change_of_a_group_is_logged_as_unconfirmed() -> None:
     assert [event.detail for event in events] == ["unconfirmed: "]
 
 
-def test_only_a_right_on_the_cluster_changes_an_internal_topic() -> None:
-    async def run() -> None:
-        async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
-            broker = node.broker
-            await AuditTopic(broker.admin, broker.publish, broker.clock).write_lines([b"first"])
-            await node.set_acls([allow(Operation.ALL, TOPIC, "*")])
-            for change in (
-                admin.alter_topic_configs(AUDIT_TOPIC, set_={"retention.ms": "1"}),
-                admin.alter_topic_configs(OFFSETS_TOPIC, set_={"segment.ms": "1"}),
-                admin.create_partitions(AUDIT_TOPIC, 2),
-            ):
-                with pytest.raises(OttlaError) as raised:
-                    await change
-                assert raised.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
-            await node.add_acls(allow(Operation.ALTER_CONFIGS, CLUSTER))
-            await admin.alter_topic_configs(AUDIT_TOPIC, set_={"retention.ms": "1", "max.message.bytes": "2000000"})
-
-    simulate(run())
+async def test_only_a_right_on_the_cluster_changes_an_internal_topic() -> None:
+    async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
+        broker = node.broker
+        await AuditTopic(broker.admin, broker.publish, broker.clock).write_lines([b"first"])
+        await node.set_acls([allow(Operation.ALL, TOPIC, "*")])
+        for change in (
+            admin.alter_topic_configs(AUDIT_TOPIC, set_={"retention.ms": "1"}),
+            admin.alter_topic_configs(OFFSETS_TOPIC, set_={"segment.ms": "1"}),
+            admin.create_partitions(AUDIT_TOPIC, 2),
+        ):
+            with pytest.raises(OttlaError) as raised:
+                await change
+            assert raised.value.code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED
+        await node.add_acls(allow(Operation.ALTER_CONFIGS, CLUSTER))
+        await admin.alter_topic_configs(AUDIT_TOPIC, set_={"retention.ms": "1", "max.message.bytes": "2000000"})
 
 
-def test_no_setting_makes_an_internal_topic_unusable() -> None:
-    async def run() -> None:
-        async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
-            broker = node.broker
-            await node.set_acls(EVERYTHING)
-            audit_topic = AuditTopic(broker.admin, broker.publish, broker.clock)
-            await audit_topic.write_lines([b"first"])
-            for key, value in (("max.message.bytes", "100"), ("cleanup.policy", "compact")):
-                with pytest.raises(OttlaError, match="works only with"):
-                    await admin.alter_topic_configs(AUDIT_TOPIC, set_={key: value})
-            defaults = {"message.max.bytes": "62", "log.cleanup.policy": "compact,delete"}
-            await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=defaults)
-            for topic in (AUDIT_TOPIC, OFFSETS_TOPIC):
-                await admin.alter_topic_configs(topic, unset=["cleanup.policy"])
-            await audit_topic.write_lines([bytes(1000)])
-            await reset(node, 1)
-            assert not TopicSettings(1, {}).of(OFFSETS_TOPIC, broker.image).log.deletes
-
-    simulate(run())
+async def test_no_setting_makes_an_internal_topic_unusable() -> None:
+    async with secured_node() as node, ottla.Admin(BOOTSTRAP) as admin:
+        broker = node.broker
+        await node.set_acls(EVERYTHING)
+        audit_topic = AuditTopic(broker.admin, broker.publish, broker.clock)
+        await audit_topic.write_lines([b"first"])
+        for key, value in (("max.message.bytes", "100"), ("cleanup.policy", "compact")):
+            with pytest.raises(OttlaError, match="works only with"):
+                await admin.alter_topic_configs(AUDIT_TOPIC, set_={key: value})
+        defaults = {"message.max.bytes": "62", "log.cleanup.policy": "compact,delete"}
+        await admin.alter_configs(pb.ConfigResource(type=pb.RESOURCE_TYPE_BROKER), set_=defaults)
+        for topic in (AUDIT_TOPIC, OFFSETS_TOPIC):
+            await admin.alter_topic_configs(topic, unset=["cleanup.policy"])
+        await audit_topic.write_lines([bytes(1000)])
+        await reset(node, 1)
+        assert not TopicSettings(1, {}).of(OFFSETS_TOPIC, broker.image).log.deletes

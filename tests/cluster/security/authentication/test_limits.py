@@ -21,7 +21,6 @@ from ottla.cluster.settings.node_config import load
 from ottla.cluster.settings.sasl_mechanisms import sasl_settings
 from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.common.clock import wall_ms
-from ottla.lab.loop import simulate
 from tests.cluster.security.authentication.logins_lab import LoginsLab, WallLoopClock
 from tests.cluster.security.authentication.provider import AUDIENCE, ISSUER, write_key_set
 from tests.support.callers import ANYBODY
@@ -39,40 +38,36 @@ async def attempt_s(lab: LoginsLab, host: str, *, fails: bool) -> float:
     return now() - began_s
 
 
-def test_a_failure_is_answered_after_the_delay_however_long_its_check_took() -> None:
-    async def run() -> None:
-        lab = LoginsLab(SaslSettings(("PLAIN",)))
-        assert await attempt_s(lab, "10.0.0.1", fails=True) == pytest.approx(0.1)
-        assert await attempt_s(lab, "10.0.0.1", fails=False) == pytest.approx(0.003)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_failure_is_answered_after_the_delay_however_long_its_check_took() -> None:
+    lab = LoginsLab(SaslSettings(("PLAIN",)))
+    assert await attempt_s(lab, "10.0.0.1", fails=True) == pytest.approx(0.1)
+    assert await attempt_s(lab, "10.0.0.1", fails=False) == pytest.approx(0.003)
 
 
-def test_parallel_guessing_is_limited_and_other_addresses_are_not() -> None:
-    async def run() -> None:
-        lab, guesses, refusals = LoginsLab(SaslSettings(("PLAIN",))), 0, 0
+@pytest.mark.virtual_time
+async def test_parallel_guessing_is_limited_and_other_addresses_are_not() -> None:
+    lab, guesses, refusals = LoginsLab(SaslSettings(("PLAIN",))), 0, 0
 
-        async def guess() -> None:
-            nonlocal guesses, refusals
-            while True:
-                try:
-                    await attempt_s(lab, "10.0.0.1", fails=True)
-                    guesses += 1
-                except LoginUnavailableError:
-                    refusals += 1
-                    await asyncio.sleep(0.5)
+    async def guess() -> None:
+        nonlocal guesses, refusals
+        while True:
+            try:
+                await attempt_s(lab, "10.0.0.1", fails=True)
+                guesses += 1
+            except LoginUnavailableError:
+                refusals += 1
+                await asyncio.sleep(0.5)
 
-        async with asyncio.TaskGroup() as tasks:
-            guessing = [tasks.create_task(guess()) for _ in range(300)]
-            await asyncio.sleep(20)
-            assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
-            assert 400 < guesses <= 100 + 20 * 20 + 1
-            assert refusals
-            for task in guessing:
-                task.cancel()
-        assert await attempt_s(lab, "10.0.0.1", fails=False) < 0.2
-
-    simulate(run())
+    async with asyncio.TaskGroup() as tasks:
+        guessing = [tasks.create_task(guess()) for _ in range(300)]
+        await asyncio.sleep(20)
+        assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
+        assert 400 < guesses <= 100 + 20 * 20 + 1
+        assert refusals
+        for task in guessing:
+            task.cancel()
+    assert await attempt_s(lab, "10.0.0.1", fails=False) < 0.2
 
 
 def test_an_ipv6_network_counts_as_one_address() -> None:
@@ -80,26 +75,24 @@ def test_an_ipv6_network_counts_as_one_address() -> None:
     assert limited_address("::ffff:10.0.0.1") == limited_address("10.0.0.1") != limited_address("::ffff:10.0.0.2")
 
 
-def test_a_session_ends_with_its_credential_its_limit_or_its_user() -> None:
-    async def run() -> None:
-        sessions, token = OpenSessions(WallLoopClock()), Login("User:anna", expires_ms=wall_ms() + 5000)
-        by_token, by_limit, renewed, deleted, kept, closed = holders = [Mock() for _ in range(6)]
-        assert sessions.open_session(by_token, token, 9000) == 5000
-        assert sessions.open_session(by_limit, token, 1000) == 1000
-        sessions.open_session(renewed, token)
-        sessions.open_session(closed, token)
-        assert sessions.open_session(deleted, Login.of_user("anna")) == 0
-        sessions.open_session(kept, Login.of_user("bob"))
-        await asyncio.sleep(4.9)
-        sessions.open_session(renewed, token._replace(expires_ms=wall_ms() + 5000))
-        sessions.forget_session(closed)
-        sessions.keep_users({"bob"})
-        assert [each.expire_session.call_count for each in holders] == [0, 1, 0, 0, 0, 0]
-        await asyncio.sleep(0.2)
-        assert [each.expire_session.call_count for each in holders] == [1, 1, 0, 0, 0, 0]
-        assert [each.end_session.call_count for each in holders] == [0, 0, 0, 1, 0, 0]
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_session_ends_with_its_credential_its_limit_or_its_user() -> None:
+    sessions, token = OpenSessions(WallLoopClock()), Login("User:anna", expires_ms=wall_ms() + 5000)
+    by_token, by_limit, renewed, deleted, kept, closed = holders = [Mock() for _ in range(6)]
+    assert sessions.open_session(by_token, token, 9000) == 5000
+    assert sessions.open_session(by_limit, token, 1000) == 1000
+    sessions.open_session(renewed, token)
+    sessions.open_session(closed, token)
+    assert sessions.open_session(deleted, Login.of_user("anna")) == 0
+    sessions.open_session(kept, Login.of_user("bob"))
+    await asyncio.sleep(4.9)
+    sessions.open_session(renewed, token._replace(expires_ms=wall_ms() + 5000))
+    sessions.forget_session(closed)
+    sessions.keep_users({"bob"})
+    assert [each.expire_session.call_count for each in holders] == [0, 1, 0, 0, 0, 0]
+    await asyncio.sleep(0.2)
+    assert [each.expire_session.call_count for each in holders] == [1, 1, 0, 0, 0, 0]
+    assert [each.end_session.call_count for each in holders] == [0, 0, 0, 1, 0, 0]
 
 
 def test_plain_is_enabled_by_default_only_with_tls() -> None:
@@ -131,32 +124,27 @@ def test_invalid_settings_are_named(settings: list[str], said: str) -> None:
     assert "canary" not in str(raised.value)
 
 
-def test_a_burst_of_guesses_does_not_keep_its_places_in_the_queue() -> None:
-    async def run() -> None:
-        lab, now = LoginsLab(SaslSettings(("PLAIN",))), asyncio.get_running_loop().time
-        began_s = now()
-        guesses = [attempt_s(lab, "10.0.0.1", fails=True) for _ in range(256)]
-        ends = await asyncio.gather(*guesses, return_exceptions=True)
-        assert {type(each) for each in ends} == {float, LoginUnavailableError}
-        assert now() - began_s < 2
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_a_burst_of_guesses_does_not_keep_its_places_in_the_queue() -> None:
+    lab, now = LoginsLab(SaslSettings(("PLAIN",))), asyncio.get_running_loop().time
+    began_s = now()
+    guesses = [attempt_s(lab, "10.0.0.1", fails=True) for _ in range(256)]
+    ends = await asyncio.gather(*guesses, return_exceptions=True)
+    assert {type(each) for each in ends} == {float, LoginUnavailableError}
+    assert now() - began_s < 2
 
 
-def test_unknown_key_ids_do_not_make_other_connections_log_in_again(tmp_path: Path) -> None:
-    async def run() -> None:
-        file = tmp_path / "jwks.json"
-        settings = TokenSettings(write_key_set(file, "ec"), ISSUER, (AUDIENCE,), backoff_ms=0)
-        verifier, versions = TokenVerifier(settings, WallLoopClock()), []
-        unknown = urlsafe_b64encode(b'{"alg":"ES256","kid":"none"}').decode() + ".."
-        for _ in range(2):
-            with pytest.raises(LoginFailedError):
-                await verifier.verify_token(unknown)
-            versions.append(verifier.version)
-            file.write_text('{"keys": []}', encoding="utf-8")
-        assert versions == [0, 1]
-
-    asyncio.run(run())
+async def test_unknown_key_ids_do_not_make_other_connections_log_in_again(tmp_path: Path) -> None:
+    file = tmp_path / "jwks.json"
+    settings = TokenSettings(write_key_set(file, "ec"), ISSUER, (AUDIENCE,), backoff_ms=0)
+    verifier, versions = TokenVerifier(settings, WallLoopClock()), []
+    unknown = urlsafe_b64encode(b'{"alg":"ES256","kid":"none"}').decode() + ".."
+    for _ in range(2):
+        with pytest.raises(LoginFailedError):
+            await verifier.verify_token(unknown)
+        versions.append(verifier.version)
+        file.write_text('{"keys": []}', encoding="utf-8")
+    assert versions == [0, 1]
 
 
 def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -167,22 +155,20 @@ def test_anonymous_health_watchers_are_few_and_further_ones_do_without(monkeypat
     assert context.abort.call_args.args[0] is grpc.StatusCode.UNIMPLEMENTED
 
 
-def test_addresses_that_fill_the_queue_leave_room_for_another() -> None:
+@pytest.mark.virtual_time
+async def test_addresses_that_fill_the_queue_leave_room_for_another() -> None:
     """A node whose checks are slow has such a queue for good: no address fails often enough to be slowed down."""
 
-    async def run() -> None:
-        lab, checks_end = LoginsLab(SaslSettings(("PLAIN",))), asyncio.Event()
+    lab, checks_end = LoginsLab(SaslSettings(("PLAIN",))), asyncio.Event()
 
-        async def wait_for_a_check(host: str) -> None:
-            with suppress(LoginUnavailableError):
-                async with lab.authenticator.login_attempt(ANYBODY._replace(host=host), "PLAIN"):
-                    await checks_end.wait()
+    async def wait_for_a_check(host: str) -> None:
+        with suppress(LoginUnavailableError):
+            async with lab.authenticator.login_attempt(ANYBODY._replace(host=host), "PLAIN"):
+                await checks_end.wait()
 
-        async with asyncio.TaskGroup() as tasks:
-            for number in range(2000):
-                tasks.create_task(wait_for_a_check(f"10.0.1.{number % 20}"))
-            await asyncio.sleep(1)
-            assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
-            checks_end.set()
-
-    simulate(run())
+    async with asyncio.TaskGroup() as tasks:
+        for number in range(2000):
+            tasks.create_task(wait_for_a_check(f"10.0.1.{number % 20}"))
+        await asyncio.sleep(1)
+        assert await attempt_s(lab, "10.0.0.2", fails=False) == pytest.approx(0.003)
+        checks_end.set()

@@ -125,22 +125,19 @@ def test_an_unknown_user_costs_the_same_and_gets_the_same_answer() -> None:
     asyncio.run(run())
 
 
-def test_a_checked_password_is_remembered_until_it_changes() -> None:
-    async def run() -> None:
-        lab = LoginsLab(NO_DELAY)
-        header = basic("anna", "anna-secret")
-        with patch("hashlib.pbkdf2_hmac", wraps=hashlib.pbkdf2_hmac) as work:
-            logins = await asyncio.gather(*(lab.authenticator.check_header(ANYBODY, it, header) for it in "aab"))
-        assert (set(logins), work.call_count) == ({Login.of_user("anna")}, 1)
-        assert [(each["event"], each["count"]) for each in await lab.audited()] == [("login", 2)]
+async def test_a_checked_password_is_remembered_until_it_changes() -> None:
+    lab = LoginsLab(NO_DELAY)
+    header = basic("anna", "anna-secret")
+    with patch("hashlib.pbkdf2_hmac", wraps=hashlib.pbkdf2_hmac) as work:
+        logins = await asyncio.gather(*(lab.authenticator.check_header(ANYBODY, it, header) for it in "aab"))
+    assert (set(logins), work.call_count) == ({Login.of_user("anna")}, 1)
+    assert [(each["event"], each["count"]) for each in await lab.audited()] == [("login", 2)]
+    with pytest.raises(LoginFailedError):
+        await lab.authenticator.check_header(ANYBODY, "b", basic("anna", "wrong"))
+    for users in ({"anna": "new"}, {}):
+        lab.set_users(**users)
         with pytest.raises(LoginFailedError):
-            await lab.authenticator.check_header(ANYBODY, "b", basic("anna", "wrong"))
-        for users in ({"anna": "new"}, {}):
-            lab.set_users(**users)
-            with pytest.raises(LoginFailedError):
-                await lab.authenticator.check_header(ANYBODY, "a", header)
-
-    asyncio.run(run())
+            await lab.authenticator.check_header(ANYBODY, "a", header)
 
 
 def test_a_node_that_has_not_caught_up_refuses_nobody_for_good() -> None:
@@ -163,15 +160,12 @@ def test_the_formats_of_credentials() -> None:
             parse_oauthbearer(bearer)
 
 
-def test_the_connection_of_somebody_else_gives_no_free_guesses() -> None:
-    async def run() -> None:
-        lab, right = LoginsLab(NO_DELAY), basic("anna", "anna-secret")
-        for connection in ("shared", "own"):
-            await lab.authenticator.check_header(ANYBODY, connection, right)
-        with patch.object(lab.node.limiter, "checking", side_effect=LoginUnavailableError("too many")):
-            for guess in (basic("anna", "wrong"), right):
-                with pytest.raises(LoginUnavailableError):
-                    await lab.authenticator.check_header(ANYBODY, "shared", guess)
-            assert await lab.authenticator.check_header(ANYBODY, "own", right) == Login.of_user("anna")
-
-    asyncio.run(run())
+async def test_the_connection_of_somebody_else_gives_no_free_guesses() -> None:
+    lab, right = LoginsLab(NO_DELAY), basic("anna", "anna-secret")
+    for connection in ("shared", "own"):
+        await lab.authenticator.check_header(ANYBODY, connection, right)
+    with patch.object(lab.node.limiter, "checking", side_effect=LoginUnavailableError("too many")):
+        for guess in (basic("anna", "wrong"), right):
+            with pytest.raises(LoginUnavailableError):
+                await lab.authenticator.check_header(ANYBODY, "shared", guess)
+        assert await lab.authenticator.check_header(ANYBODY, "own", right) == Login.of_user("anna")

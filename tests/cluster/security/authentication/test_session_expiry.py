@@ -48,32 +48,26 @@ async def two_unanswered_produces() -> AsyncIterator[tuple[SaslLab, Wire, list[R
         assert begun.empty(), "a third request has begun"
 
 
-def test_begun_requests_are_answered_before_the_next_one_closes_the_connection() -> None:
-    async def run() -> None:
-        async with two_unanswered_produces() as (lab, wire, slots):
-            expire(lab.listener)
-            wire.writer.write(produce(3) + heartbeat(4))
-            await until_a_request_is_queued(lab.listener)
-            for slot in slots:
-                slot.answer([b"acknowledged"])
-                assert await wire.frame() == b"acknowledged"
-            assert (await wire.rest(), lab.served) == (b"", [])
-            assert [event["event"] for event in await lab.audited()] == ["login", "session_ended"]
-
-    asyncio.run(run())
+async def test_begun_requests_are_answered_before_the_next_one_closes_the_connection() -> None:
+    async with two_unanswered_produces() as (lab, wire, slots):
+        expire(lab.listener)
+        wire.writer.write(produce(3) + heartbeat(4))
+        await until_a_request_is_queued(lab.listener)
+        for slot in slots:
+            slot.answer([b"acknowledged"])
+            assert await wire.frame() == b"acknowledged"
+        assert (await wire.rest(), lab.served) == (b"", [])
+        assert [event["event"] for event in await lab.audited()] == ["login", "session_ended"]
 
 
-def test_begun_requests_are_answered_before_a_new_login_can_fail() -> None:
-    async def run() -> None:
-        async with two_unanswered_produces() as (lab, wire, slots):
-            other_mechanism = bytes(encode(SaslHandshakeRequest(mechanism="SCRAM-SHA-256"), 1, False))
-            wire.writer.write(framed(ApiKey.SASL_HANDSHAKE, 1, 3, other_mechanism, flexible=False))
-            await until_a_request_is_queued(lab.listener)
-            for slot in slots:
-                slot.answer([b"acknowledged"])
-                assert await wire.frame() == b"acknowledged"
-
-    asyncio.run(run())
+async def test_begun_requests_are_answered_before_a_new_login_can_fail() -> None:
+    async with two_unanswered_produces() as (lab, wire, slots):
+        other_mechanism = bytes(encode(SaslHandshakeRequest(mechanism="SCRAM-SHA-256"), 1, False))
+        wire.writer.write(framed(ApiKey.SASL_HANDSHAKE, 1, 3, other_mechanism, flexible=False))
+        await until_a_request_is_queued(lab.listener)
+        for slot in slots:
+            slot.answer([b"acknowledged"])
+            assert await wire.frame() == b"acknowledged"
 
 
 def test_a_client_may_log_in_again_after_the_expiry(monkeypatch: pytest.MonkeyPatch) -> None:

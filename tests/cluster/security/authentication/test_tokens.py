@@ -141,27 +141,24 @@ def test_valid_tokens_name_their_subject_and_their_end(keys: dict[str, SigningKe
     assert (login.expires_ms or 0) < 2**63
 
 
-def test_an_unknown_key_is_fetched_at_most_once_per_backoff(tmp_path: Path) -> None:
-    async def run() -> None:
-        file, clock = tmp_path / "jwks.json", SetClock(wall=NOW_S * 1000)
-        verifier = TokenVerifier(SETTINGS._replace(jwks_url=write_key_set(file, "ec")), clock)
-        write_key_set(file, "ec", "second")
-        await verifier.verify_token(token(LATER, "second"))
-        write_key_set(file, "third")
-        clock.seconds += 9
-        with pytest.raises(InvalidTokenError):
-            await verifier.verify_token(token(LATER, "third"))
-        clock.seconds += 1
+async def test_an_unknown_key_is_fetched_at_most_once_per_backoff(tmp_path: Path) -> None:
+    file, clock = tmp_path / "jwks.json", SetClock(wall=NOW_S * 1000)
+    verifier = TokenVerifier(SETTINGS._replace(jwks_url=write_key_set(file, "ec")), clock)
+    write_key_set(file, "ec", "second")
+    await verifier.verify_token(token(LATER, "second"))
+    write_key_set(file, "third")
+    clock.seconds += 9
+    with pytest.raises(InvalidTokenError):
         await verifier.verify_token(token(LATER, "third"))
-        with pytest.raises(InvalidTokenError):
-            await verifier.verify_token(token(LATER, "ec"))
-        file.write_text("<html>")
-        clock.seconds += 10
-        with pytest.raises(LoginUnavailableError):
-            await verifier.verify_token(token(LATER, "fourth"))
-        await verifier.verify_token(token(LATER, "third"))
-
-    asyncio.run(run())
+    clock.seconds += 1
+    await verifier.verify_token(token(LATER, "third"))
+    with pytest.raises(InvalidTokenError):
+        await verifier.verify_token(token(LATER, "ec"))
+    file.write_text("<html>")
+    clock.seconds += 10
+    with pytest.raises(LoginUnavailableError):
+        await verifier.verify_token(token(LATER, "fourth"))
+    await verifier.verify_token(token(LATER, "third"))
 
 
 @pytest.mark.parametrize("content", [None, b"[]", b'{"keys": []}'])

@@ -7,6 +7,7 @@ from uuid import UUID
 
 import grpc
 import grpc.aio
+import pytest
 from google.protobuf.message import Message
 from google.protobuf.message_factory import GetMessageClass
 
@@ -16,7 +17,6 @@ from ottla.cluster.security.authorization.acl_rules import IMPLIED_BY
 from ottla.cluster.security.authorization.requirements import REQUIRED, TRANSACTIONAL_ID
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import CLUSTER_NAME, Acl, Operation, ResourceKind
-from ottla.lab.loop import simulate
 from ottla.lab.refusals import request_of
 from ottla.v1 import admin_pb2, common_pb2, log_pb2
 from ottla.wire.api_keys import ApiKey
@@ -205,21 +205,17 @@ async def check_row(node: SecuredNode, name: str, asks: Mapping[str, Ask]) -> No
                 await node.create("orders", "billing")
 
 
-def test_every_version_of_every_kafka_api_needs_its_rights() -> None:
-    async def run() -> None:
-        async with secured_node() as node:
-            for api in ApiKey:
-                first, last = request_of(api).VERSIONS
-                asks = {f"{api.name} v{each}": ask_kafka(node, api, each) for each in range(first, last + 1)}
-                await check_row(node, request_name(api), asks)
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_every_version_of_every_kafka_api_needs_its_rights() -> None:
+    async with secured_node() as node:
+        for api in ApiKey:
+            first, last = request_of(api).VERSIONS
+            asks = {f"{api.name} v{each}": ask_kafka(node, api, each) for each in range(first, last + 1)}
+            await check_row(node, request_name(api), asks)
 
 
-def test_every_grpc_method_needs_its_rights() -> None:
-    async def run() -> None:
-        async with secured_node() as node:
-            for name in METHODS:
-                await check_row(node, name, {name: ask_grpc(node, name)})
-
-    simulate(run())
+@pytest.mark.virtual_time
+async def test_every_grpc_method_needs_its_rights() -> None:
+    async with secured_node() as node:
+        for name in METHODS:
+            await check_row(node, name, {name: ask_grpc(node, name)})

@@ -106,20 +106,17 @@ def test_grpc_callers_have_principals_and_certificates_are_renewed(
     asyncio.run(run())
 
 
-def test_a_call_that_bypasses_the_relay_is_refused(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
-        async with (
-            serving(secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
-            channel_to(relay, ca, anna) as certified,
-            channel_to(relay, ca) as anonymous,
-            grpc.aio.insecure_channel(grpc_relay._grpc_address(relay._target)) as direct,
-        ):
-            assert await caller_on(certified) == f"User:anna at {HOST}"
-            assert await caller_on(anonymous) == f"User:ANONYMOUS at {HOST}"
-            assert await caller_on(direct) == "UNAVAILABLE"
-
-    asyncio.run(run())
+async def test_a_call_that_bypasses_the_relay_is_refused(certs: CertificateFolder) -> None:
+    ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+    async with (
+        serving(secured(certs, "GRPC", "ssl.client.auth=requested")) as relay,
+        channel_to(relay, ca, anna) as certified,
+        channel_to(relay, ca) as anonymous,
+        grpc.aio.insecure_channel(grpc_relay._grpc_address(relay._target)) as direct,
+    ):
+        assert await caller_on(certified) == f"User:anna at {HOST}"
+        assert await caller_on(anonymous) == f"User:ANONYMOUS at {HOST}"
+        assert await caller_on(direct) == "UNAVAILABLE"
 
 
 async def copy_bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -131,30 +128,27 @@ async def copy_bytes(reader: asyncio.StreamReader, writer: asyncio.StreamWriter)
 
 @pytest.mark.needs("linux")
 @pytest.mark.parametrize("forgery", ["{name}\0", "{name}\0x", "{name}?", "{name}#", "%6f{rest}", "/{name}"])
-def test_a_local_process_cannot_pose_as_another_connection(certs: CertificateFolder, forgery: str) -> None:
+async def test_a_local_process_cannot_pose_as_another_connection(certs: CertificateFolder, forgery: str) -> None:
     """Every local user can read the names of the sockets in /proc/net/unix."""
 
-    async def run() -> None:
-        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
-        async with serving(secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
-            assert await caller_on(victim) == f"User:anna at {HOST}"
-            (name,) = (each.removeprefix("unix-abstract:") for each in relay._connections)
-            forged = socket.socket(socket.AF_UNIX)
-            forged.bind("\0" + forgery.format(name=name, rest=name[1:]))
-            forged.connect(relay._target)
-            inner = await asyncio.open_connection(sock=forged)
-            accepted: asyncio.Queue[Streams] = asyncio.Queue()
-            proxy = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
-            port = proxy.sockets[0].getsockname()[1]
-            async with asyncio.TaskGroup() as tasks, grpc.aio.insecure_channel(f"{HOST}:{port}") as channel:
-                answer = tasks.create_task(caller_on(channel))
-                outer = await accepted.get()
-                proxy.close()
-                tasks.create_task(copy_bytes(outer[0], inner[1]))
-                tasks.create_task(copy_bytes(inner[0], outer[1]))
-                assert await answer == "UNAVAILABLE"
-
-    asyncio.run(run())
+    ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+    async with serving(secured(certs, "GRPC", REQUIRED)) as relay, channel_to(relay, ca, anna) as victim:
+        assert await caller_on(victim) == f"User:anna at {HOST}"
+        (name,) = (each.removeprefix("unix-abstract:") for each in relay._connections)
+        forged = socket.socket(socket.AF_UNIX)
+        forged.bind("\0" + forgery.format(name=name, rest=name[1:]))
+        forged.connect(relay._target)
+        inner = await asyncio.open_connection(sock=forged)
+        accepted: asyncio.Queue[Streams] = asyncio.Queue()
+        proxy = await asyncio.start_server(lambda *streams: accepted.put_nowait(streams), HOST, 0)
+        port = proxy.sockets[0].getsockname()[1]
+        async with asyncio.TaskGroup() as tasks, grpc.aio.insecure_channel(f"{HOST}:{port}") as channel:
+            answer = tasks.create_task(caller_on(channel))
+            outer = await accepted.get()
+            proxy.close()
+            tasks.create_task(copy_bytes(outer[0], inner[1]))
+            tasks.create_task(copy_bytes(inner[0], outer[1]))
+            assert await answer == "UNAVAILABLE"
 
 
 def test_one_address_without_a_login_cannot_hold_all_connections(certs: CertificateFolder) -> None:
@@ -191,33 +185,30 @@ def test_one_address_without_a_login_cannot_hold_all_connections(certs: Certific
     asyncio.run(run())
 
 
-def test_a_connection_without_a_login_ends_after_the_login_timeout(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        settings = "listener.security.protocol.map=GRPC:SASL_SSL", "listener.name.grpc.ssl.client.auth=requested"
-        security = secured(certs, "GRPC", *settings)
-        security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
-        security.authenticator = LoginsLab(security.sasl).authenticator
-        ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
-        async with (
-            serving(security) as relay,
-            channel_to(relay, ca, anna) as certified,
-            channel_to(relay, ca) as logged_in,
-            channel_to(relay, ca) as refused,
-        ):
-            await certified.channel_ready()
-            stub: Any = admin_pb2_grpc.AdminServiceStub(logged_in)
-            login = [("authorization", basic("bob", "bob-secret"))]
-            await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), metadata=login)
-            kept = set(relay._connections)
-            assert len(kept) == 2
-            assert await caller_on(refused) == "UNAUTHENTICATED"
-            (deadline,) = relay._login_deadlines.values()
-            assert deadline.when() > asyncio.get_running_loop().time() + LIMIT_S
-            deadline._run()
-            assert set(relay._connections) == kept
-            await refused.wait_for_state_change(grpc.ChannelConnectivity.READY)
-
-    asyncio.run(run())
+async def test_a_connection_without_a_login_ends_after_the_login_timeout(certs: CertificateFolder) -> None:
+    settings = "listener.security.protocol.map=GRPC:SASL_SSL", "listener.name.grpc.ssl.client.auth=requested"
+    security = secured(certs, "GRPC", *settings)
+    security.sasl = security.sasl._replace(login_timeout_ms=int(2000 * LIMIT_S))
+    security.authenticator = LoginsLab(security.sasl).authenticator
+    ca, anna = certs.ca.read_bytes(), certs.create_client("anna").read_bytes()
+    async with (
+        serving(security) as relay,
+        channel_to(relay, ca, anna) as certified,
+        channel_to(relay, ca) as logged_in,
+        channel_to(relay, ca) as refused,
+    ):
+        await certified.channel_ready()
+        stub: Any = admin_pb2_grpc.AdminServiceStub(logged_in)
+        login = [("authorization", basic("bob", "bob-secret"))]
+        await stub.DescribeCluster(admin_pb2.DescribeClusterRequest(), metadata=login)
+        kept = set(relay._connections)
+        assert len(kept) == 2
+        assert await caller_on(refused) == "UNAUTHENTICATED"
+        (deadline,) = relay._login_deadlines.values()
+        assert deadline.when() > asyncio.get_running_loop().time() + LIMIT_S
+        deadline._run()
+        assert set(relay._connections) == kept
+        await refused.wait_for_state_change(grpc.ChannelConnectivity.READY)
 
 
 @asynccontextmanager

@@ -82,31 +82,25 @@ async def open_tcp(tls: PeerTls | None, peer: Peer, port: int) -> None:
         pass
 
 
-def test_peers_talk_over_tls_and_refuse_plain_text(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _):
-            await talks(network, peer)
-        async with pair(None, tls_of(certs, 2)) as (network, peer, port):
-            with pytest.raises(PeerGoneError):
-                await network.call(peer, INTRODUCE, b"", LIMIT_S)
-            with pytest.raises(PeerGoneError):
-                await open_tcp(None, peer, port)
-        async with pair(tls_of(certs, 1), None) as (network, peer, _):
-            with pytest.raises(PeerGoneError):
-                await network.call(peer, INTRODUCE, b"", LIMIT_S)
-
-    asyncio.run(run())
+async def test_peers_talk_over_tls_and_refuse_plain_text(certs: CertificateFolder) -> None:
+    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, _):
+        await talks(network, peer)
+    async with pair(None, tls_of(certs, 2)) as (network, peer, port):
+        with pytest.raises(PeerGoneError):
+            await network.call(peer, INTRODUCE, b"", LIMIT_S)
+        with pytest.raises(PeerGoneError):
+            await open_tcp(None, peer, port)
+    async with pair(tls_of(certs, 1), None) as (network, peer, _):
+        with pytest.raises(PeerGoneError):
+            await network.call(peer, INTRODUCE, b"", LIMIT_S)
 
 
-def test_a_caller_cannot_claim_another_id(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        async with pair(tls_of(certs, 3), tls_of(certs, 2)) as (network, peer, port):
-            with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
-                await network.call(peer, INTRODUCE, b"", LIMIT_S)
-            with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
-                await open_tcp(tls_of(certs, 3), peer, port)
-
-    asyncio.run(run())
+async def test_a_caller_cannot_claim_another_id(certs: CertificateFolder) -> None:
+    async with pair(tls_of(certs, 3), tls_of(certs, 2)) as (network, peer, port):
+        with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
+            await network.call(peer, INTRODUCE, b"", LIMIT_S)
+        with pytest.raises(PeerRefusedError, match=r"claims to be node 1.*node-3"):
+            await open_tcp(tls_of(certs, 3), peer, port)
 
 
 def test_a_host_can_claim_only_the_nodes_that_its_certificate_names(certs: CertificateFolder) -> None:
@@ -129,16 +123,13 @@ def test_a_host_can_claim_only_the_nodes_that_its_certificate_names(certs: Certi
         claims()
 
 
-def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
-            with pytest.raises(PeerGoneError):
-                await network.call(peer, INTRODUCE, b"", LIMIT_S)
-            assert network.grpc._lines._counts, "the operator is told"
-            with pytest.raises(OSError, match="mismatch"):
-                await open_tcp(tls_of(certs, 1), peer, port)
-
-    asyncio.run(run())
+async def test_a_listener_cannot_claim_another_id(certs: CertificateFolder) -> None:
+    async with pair(tls_of(certs, 1), tls_of(certs, 3)) as (network, peer, port):
+        with pytest.raises(PeerGoneError):
+            await network.call(peer, INTRODUCE, b"", LIMIT_S)
+        assert network.grpc._lines._counts, "the operator is told"
+        with pytest.raises(OSError, match="mismatch"):
+            await open_tcp(tls_of(certs, 1), peer, port)
 
 
 @pytest.mark.parametrize("kind", ["client", "other CA", "other cluster", "no node", "two nodes"])
@@ -169,15 +160,12 @@ def test_other_certificates_are_refused(certs: CertificateFolder, tmp_path: Path
     asyncio.run(run())
 
 
-def test_a_renewal_cannot_change_the_node_or_the_cluster(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        tls = tls_of(certs, 1)
-        for name in ("node-2.ottla.ottla.internal", "node-1.other.ottla.internal"):
-            certs.peer_file(1).write_bytes(signed_by_the_peer_ca(certs, name))
-            await tls.renew_certificates()
-        assert (tls.counters.reloads, tls.counters.failed_reloads) == (0, 2)
-
-    asyncio.run(run())
+async def test_a_renewal_cannot_change_the_node_or_the_cluster(certs: CertificateFolder) -> None:
+    tls = tls_of(certs, 1)
+    for name in ("node-2.ottla.ottla.internal", "node-1.other.ottla.internal"):
+        certs.peer_file(1).write_bytes(signed_by_the_peer_ca(certs, name))
+        await tls.renew_certificates()
+    assert (tls.counters.reloads, tls.counters.failed_reloads) == (0, 2)
 
 
 @pytest.mark.parametrize(("first", "second"), [(0, 1), (1, 0), (1, 1), (1, 2), (2, 1), (2, 3), (3, 2)])
@@ -209,30 +197,24 @@ def test_one_address_cannot_hold_all_handshakes(certs: CertificateFolder, monkey
     asyncio.run(run())
 
 
-def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        network = NodeNetwork(2, f"{HOST}:0", lambda: "c", tls_of(certs, 2))
-        await network.serve(_Echo())
-        assert network.grpc._relay is not None
-        try:
-            async with grpc.aio.insecure_channel(_grpc_address(network.grpc._relay._target)) as channel:
-                call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
-                with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
-                    await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))
-        finally:
-            await network.close_network()
-
-    asyncio.run(run())
+async def test_a_call_that_bypasses_the_listener_is_refused(certs: CertificateFolder) -> None:
+    network = NodeNetwork(2, f"{HOST}:0", lambda: "c", tls_of(certs, 2))
+    await network.serve(_Echo())
+    assert network.grpc._relay is not None
+    try:
+        async with grpc.aio.insecure_channel(_grpc_address(network.grpc._relay._target)) as channel:
+            call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(f"/{SERVICE}/{INTRODUCE}")
+            with pytest.raises(grpc.aio.AioRpcError, match="did not come through"):
+                await call(b"", timeout=LIMIT_S, metadata=(("ottla-source", "1"), ("ottla-target", "2")))
+    finally:
+        await network.close_network()
 
 
 @pytest.mark.needs("linux")
-def test_the_kernel_gives_up_connections_on_which_nothing_is_confirmed(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, port), network.open_stream(peer, "Raft"):
-            for each in (port, int(peer.address.rpartition(":")[2])):
-                assert list(unconfirmed_ms(each)) == [2000, 2000]
-
-    asyncio.run(run())
+async def test_the_kernel_gives_up_connections_on_which_nothing_is_confirmed(certs: CertificateFolder) -> None:
+    async with pair(tls_of(certs, 1), tls_of(certs, 2)) as (network, peer, port), network.open_stream(peer, "Raft"):
+        for each in (port, int(peer.address.rpartition(":")[2])):
+            assert list(unconfirmed_ms(each)) == [2000, 2000]
 
 
 @pytest.mark.skipif(not socket.has_dualstack_ipv6(), reason="this machine has no IPv6")

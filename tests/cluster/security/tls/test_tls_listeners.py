@@ -205,57 +205,51 @@ def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: C
     loop.run(run())
 
 
-def test_an_invalid_pair_leaves_the_listener_working_and_a_valid_one_applies(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        security = secured(certs, "KAFKA")
-        tls, context, file = security.tls, client_context(certs.ca), certs.node_file(1)
-        assert tls is not None
-        first, good = certificate_in(file), certs.node_file(2).read_text(encoding="ascii")
-        mismatched = (certs.folder / "ca.key").read_text(encoding="ascii") + good[good.index(ssl.PEM_HEADER) :]
-        async with kafka(security) as listener, connection(listener.port, context) as (reader, writer):
-            for broken in (mismatched, good[:-40], ""):
-                file.write_text(broken, encoding="ascii")
-                await tls.renew_certificates()
-                await tls.renew_certificates()
-                assert await served_certificate(listener.port, context) == first
-            assert (tls.counters.failed_reloads, tls.counters.is_outdated) == (3, True)
-            file.write_text(good, encoding="ascii")
-            with patch.object(listener_tls, "real_time", SimpleNamespace(time=lambda: 2.0**33)):
-                await tls.renew_certificates()
-            assert await served_certificate(listener.port, context) == first, "an expired certificate is not used"
+async def test_an_invalid_pair_leaves_the_listener_working_and_a_valid_one_applies(certs: CertificateFolder) -> None:
+    security = secured(certs, "KAFKA")
+    tls, context, file = security.tls, client_context(certs.ca), certs.node_file(1)
+    assert tls is not None
+    first, good = certificate_in(file), certs.node_file(2).read_text(encoding="ascii")
+    mismatched = (certs.folder / "ca.key").read_text(encoding="ascii") + good[good.index(ssl.PEM_HEADER) :]
+    async with kafka(security) as listener, connection(listener.port, context) as (reader, writer):
+        for broken in (mismatched, good[:-40], ""):
+            file.write_text(broken, encoding="ascii")
             await tls.renew_certificates()
             await tls.renew_certificates()
-            assert await served_certificate(listener.port, context) == certificate_in(file)
-            assert (tls.counters.reloads, tls.counters.is_outdated) == (1, False)
-            writer.write(framed(b"still open"))
-            assert await frame_from(reader) == b"still open"
+            assert await served_certificate(listener.port, context) == first
+        assert (tls.counters.failed_reloads, tls.counters.is_outdated) == (3, True)
+        file.write_text(good, encoding="ascii")
+        with patch.object(listener_tls, "real_time", SimpleNamespace(time=lambda: 2.0**33)):
+            await tls.renew_certificates()
+        assert await served_certificate(listener.port, context) == first, "an expired certificate is not used"
+        await tls.renew_certificates()
+        await tls.renew_certificates()
+        assert await served_certificate(listener.port, context) == certificate_in(file)
+        assert (tls.counters.reloads, tls.counters.is_outdated) == (1, False)
+        writer.write(framed(b"still open"))
+        assert await frame_from(reader) == b"still open"
 
-    asyncio.run(run())
 
-
-def test_a_reload_applies_new_settings(certs: CertificateFolder) -> None:
-    async def run() -> None:
-        node = NodeSecurity(load(None, {}, settings_of(certs, "KAFKA", REQUIRED)))
-        counters, context = node.tls_counters["KAFKA"], client_context(certs.ca, certs.create_client("anna"))
-        async with kafka(node.listeners["KAFKA"]) as listener, asyncio.TaskGroup() as tasks:
-            renewing = tasks.create_task(node.run_renewals())
-            assert await principal(listener.port, context) == "User:anna"
-            node.reload_soon(SettingsSources(None, {}, ["nonsense=1"]))
-            await until(lambda: counters.failed_reloads == 1)
-            node.reload_soon(SettingsSources(None, {}, settings_of(certs, "KAFKA")))
-            await until(lambda: counters.failed_reloads == 2)
-            assert (await principal(listener.port, client_context(certs.ca))).startswith("refused")
-            invalid = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=RULE:(")
-            node.reload_soon(SettingsSources(None, {}, invalid))
-            await until(lambda: counters.failed_reloads == 3)
-            assert await principal(listener.port, context) == "User:anna"
-            changed = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=DEFAULT")
-            node.reload_soon(SettingsSources(None, {}, changed))
-            await until(lambda: counters.reloads)
-            assert await principal(listener.port, context) == "User:CN=anna"
-            renewing.cancel()
-
-    asyncio.run(run())
+async def test_a_reload_applies_new_settings(certs: CertificateFolder) -> None:
+    node = NodeSecurity(load(None, {}, settings_of(certs, "KAFKA", REQUIRED)))
+    counters, context = node.tls_counters["KAFKA"], client_context(certs.ca, certs.create_client("anna"))
+    async with kafka(node.listeners["KAFKA"]) as listener, asyncio.TaskGroup() as tasks:
+        renewing = tasks.create_task(node.run_renewals())
+        assert await principal(listener.port, context) == "User:anna"
+        node.reload_soon(SettingsSources(None, {}, ["nonsense=1"]))
+        await until(lambda: counters.failed_reloads == 1)
+        node.reload_soon(SettingsSources(None, {}, settings_of(certs, "KAFKA")))
+        await until(lambda: counters.failed_reloads == 2)
+        assert (await principal(listener.port, client_context(certs.ca))).startswith("refused")
+        invalid = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=RULE:(")
+        node.reload_soon(SettingsSources(None, {}, invalid))
+        await until(lambda: counters.failed_reloads == 3)
+        assert await principal(listener.port, context) == "User:anna"
+        changed = settings_of(certs, "KAFKA", REQUIRED, "ssl.principal.mapping.rules=DEFAULT")
+        node.reload_soon(SettingsSources(None, {}, changed))
+        await until(lambda: counters.reloads)
+        assert await principal(listener.port, context) == "User:CN=anna"
+        renewing.cancel()
 
 
 @pytest.mark.parametrize("version", [ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3])
@@ -322,26 +316,23 @@ def test_a_kafka_connection_ends_when_its_certificate_expires(certs: Certificate
 
 
 @pytest.mark.needs("loopback-addresses")
-def test_unfinished_handshakes_are_limited_in_number_and_time(
+async def test_unfinished_handshakes_are_limited_in_number_and_time(
     certs: CertificateFolder, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def run() -> None:
-        async with kafka(secured(certs, "KAFKA")) as listener:
-            monkeypatch.setattr(handshakes, "PENDING_MAX", 3)
-            monkeypatch.setattr(handshakes, "HANDSHAKE_S", 2 * LIMIT_S)
-            patient = await asyncio.open_connection(HOST, listener.port, local_addr=("127.0.0.2", 0))
-            flood = [await asyncio.open_connection(HOST, listener.port) for _ in range(5)]
-            for reader, _ in flood[:3]:
-                assert await reader.read() == b""
-            assert await principal(listener.port, client_context(certs.ca)) == "User:ANONYMOUS"
-            assert not patient[0].at_eof()
-            monkeypatch.setattr(handshakes, "HANDSHAKE_S", 0.01)
-            async with connection(listener.port, None) as (reader, _):
-                assert await reader.read() == b""
-            for _, writer in (patient, *flood):
-                writer.close()
-
-    asyncio.run(run())
+    async with kafka(secured(certs, "KAFKA")) as listener:
+        monkeypatch.setattr(handshakes, "PENDING_MAX", 3)
+        monkeypatch.setattr(handshakes, "HANDSHAKE_S", 2 * LIMIT_S)
+        patient = await asyncio.open_connection(HOST, listener.port, local_addr=("127.0.0.2", 0))
+        flood = [await asyncio.open_connection(HOST, listener.port) for _ in range(5)]
+        for reader, _ in flood[:3]:
+            assert await reader.read() == b""
+        assert await principal(listener.port, client_context(certs.ca)) == "User:ANONYMOUS"
+        assert not patient[0].at_eof()
+        monkeypatch.setattr(handshakes, "HANDSHAKE_S", 0.01)
+        async with connection(listener.port, None) as (reader, _):
+            assert await reader.read() == b""
+        for _, writer in (patient, *flood):
+            writer.close()
 
 
 def test_handshakes_pause_after_their_share_of_the_event_loop_and_addresses_take_turns(
