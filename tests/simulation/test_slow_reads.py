@@ -17,17 +17,12 @@ from ottla.lab.sim_cluster import until
 from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC, equal_logs, produce_once, until_in_sync
 from tests.simulation.chaos import random_faults, run_scenario
-from tests.simulation.transactions.clients import (
-    LIMIT_S,
-    PARTITIONS,
-    TransactionCluster,
-    retried,
-    simulated,
-    transaction_cluster,
-)
+from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, TransactionCluster, retried, transaction_cluster
 from tests.storage.slow_disk import READ_S, record_blocking_reads
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def produce(cluster: TransactionCluster, partition: int, size: int) -> None:
@@ -36,7 +31,6 @@ async def produce(cluster: TransactionCluster, partition: int, size: int) -> Non
     await retried(lambda: produce_once(cluster.leader(TOPIC, partition), partition, builder.build()))
 
 
-@simulated
 async def test_readers_never_block_the_event_loop(monkeypatch: pytest.MonkeyPatch) -> None:
     async with transaction_cluster() as cluster:
         CHANNELS.set(SimChannels(cluster))
@@ -64,7 +58,6 @@ async def test_readers_never_block_the_event_loop(monkeypatch: pytest.MonkeyPatc
         assert list(map(len, await equal_logs(cluster, PARTITIONS))) == [4] * PARTITIONS
 
 
-@simulated
 async def test_a_follower_that_waits_for_old_records_replicates_its_other_partitions() -> None:
     async with transaction_cluster() as cluster:
         await cluster.kill(3)
@@ -80,7 +73,6 @@ async def test_a_follower_that_waits_for_old_records_replicates_its_other_partit
         assert 3 not in leader.partitions.serve(TOPIC, old).leader().isr
 
 
-@simulated
 async def test_a_fetch_reads_a_bounded_amount_from_the_disk(monkeypatch: pytest.MonkeyPatch) -> None:
     async with transaction_cluster() as cluster:
         await produce(cluster, 0, 1000)

@@ -15,7 +15,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.any_batches import BATCHES, KNOWN_CASES, MAX, MIN, RawBatch
 from tests.storage.batches import NOW_MS, batches_of, run
-from tests.storage.test_compaction import compact
+from tests.support.compaction import compact
 from tests.support.seeds import scaled
 
 

@@ -25,6 +25,7 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batch, batches_of, flush, run, state_of
 from tests.storage.poison import SAME_OFFSET, UNDECODABLE
+from tests.support.compaction import compact
 
 CONFIG = LogConfig(
     cleanup_policy="compact",
@@ -71,14 +72,6 @@ def new_filled(disk: SimDisk, keys: int = 4) -> PartitionLog:
     run(flush(log))
     log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=700))
     return log
-
-
-async def compact(log: PartitionLog, now_ms: int = NOW_MS) -> int:
-    """Close the active segment and compact the log. Returns the number of rewritten segments."""
-    state_of(log).roll(now_ms)
-    await log.checkpoint()
-    result = await log.compact(high_watermark=log.log_end_offset, now_ms=now_ms)
-    return result.segments
 
 
 WRITES = st.lists(

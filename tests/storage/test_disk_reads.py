@@ -20,9 +20,9 @@ from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS
 from tests.storage.slow_disk import READ_S, record_blocking_reads
-from tests.storage.test_transactions import CONFIG, end, write
 from tests.support.seeds import seeds
 from tests.support.timeouts import LIMIT_S
+from tests.support.transactional_logs import CONFIG, end, write
 
 
 async def evicted_log(disk: SimDisk) -> PartitionLog:

@@ -9,7 +9,7 @@ from ottla.records.batch import iter_headers
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch
-from tests.storage.test_repair import (
+from tests.support.log_repair import (
     CONFIG,
     assert_equal,
     compacted_log,

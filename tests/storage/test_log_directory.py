@@ -8,24 +8,14 @@ import pytest
 
 from ottla.lab.disk import SimDisk
 from ottla.storage.errors import DataDirectoryError
-from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory, LogIdentity, LogKey
 from tests.storage.batches import NOW_MS, batch, run, values_of
-
-CONFIG = LogConfig()
-OLD, NEW = "00000000-0000-4000-8000-00000000000a", "00000000-0000-4000-8000-00000000000b"
+from tests.support.log_directories import CONFIG, NEW, OLD, loaded
 
 
 @pytest.fixture
 def disk() -> SimDisk:
     return SimDisk(random.Random(0))
-
-
-async def loaded(disk: SimDisk) -> LogDirectory:
-    """Open the data directory as node 1 of cluster c."""
-    directory = await LogDirectory.open(disk, node_id=1, cluster_id="c")
-    await directory.load(lambda _: CONFIG, now_ms=NOW_MS)
-    return directory
 
 
 def test_two_processes_cannot_use_the_same_directory(disk: SimDisk) -> None:

@@ -5,7 +5,6 @@ import errno
 import random
 from collections.abc import AsyncIterator, Callable
 
-import msgspec
 import pytest
 
 from ottla.errors import OttlaError
@@ -19,43 +18,26 @@ from ottla.storage.indexes import index_files
 from ottla.storage.indexes.offset_index import OffsetIndex
 from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
-from ottla.storage.log_repair import Copies
 from ottla.storage.partition_log import PartitionLog
-from tests.storage.batches import NOW_MS, batch, batches_of, flush, state_of, values_of
-from tests.storage.test_transactions import batch_of, read_committed
+from tests.storage.batches import NOW_MS, batch, batches_of, flush, values_of
+from tests.support.log_repair import (
+    COMPACTED,
+    CONFIG,
+    SIZE,
+    assert_equal,
+    compacted_log,
+    copies_from,
+    disk_of,
+    plain_log,
+    repair,
+    restart,
+    scrub,
+    unreadable_offsets,
+)
 from tests.support.seeds import seeds
+from tests.support.transactional_logs import batch_of, read_committed
 
 pytestmark = pytest.mark.virtual_time
-
-CONFIG = LogConfig(segment_bytes=400, index_interval_bytes=150)
-COMPACTED = msgspec.structs.replace(CONFIG, cleanup_policy="compact", min_cleanable_dirty_ratio=0.0)
-SIZE = len(batch(b"00"))
-"""Five batches of `plain_log` fill a segment."""
-
-
-def disk_of(log: PartitionLog) -> SimDisk:
-    assert isinstance(log.disk, SimDisk)
-    return log.disk
-
-
-async def plain_log(count: int = 14, *, checkpoint: bool = True) -> PartitionLog:
-    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", CONFIG, now_ms=NOW_MS)
-    for number in range(count):
-        log.append_as_leader(batch(b"%02d" % number), 1 + number // 6, NOW_MS)
-    await (log.checkpoint() if checkpoint else flush(log))
-    return log
-
-
-async def compacted_log() -> PartitionLog:
-    """Return a log whose first segment has gaps of several offsets."""
-    log = PartitionLog.create(SimDisk(random.Random(0)), "t-0", COMPACTED, now_ms=NOW_MS)
-    for number in range(22):
-        log.append_as_leader(batch(b"%02d" % number, key=b"x" if number % 5 else b"%d" % number), 1, NOW_MS)
-    await log.checkpoint()
-    await log.compact(high_watermark=22, now_ms=NOW_MS)
-    await log.checkpoint()
-    assert log.segments[0].name.gaps
-    return log
 
 
 async def transactional_log(seed: int) -> PartitionLog:
@@ -70,63 +52,6 @@ async def transactional_log(seed: int) -> PartitionLog:
             await log.checkpoint()
     await flush(log)
     return log
-
-
-def restart(log: PartitionLog) -> PartitionLog:
-    disk_of(log).crash()
-    return PartitionLog.open(log.disk, "t-0", log.config, clean=False, now_ms=NOW_MS, repairable=True)
-
-
-def copies_from(source: PartitionLog, missing: range = range(0)) -> Copies:
-    async def copies(offsets: range) -> AsyncIterator[Buffer | range]:
-        for base_offset, _, data in batches_of(source):
-            if base_offset in offsets:
-                yield range(base_offset, base_offset + 1) if base_offset in missing else data
-
-    return copies
-
-
-async def unpaced(_read_bytes: int) -> None:
-    pass
-
-
-async def scrub(log: PartitionLog) -> list[range]:
-    """Return the damaged offsets."""
-    offset = log.local_start_offset
-    while offset < log.log_end_offset:
-        offset = await log.repair.scrub_segment(offset, unpaced)
-    await log.repair.check_segments(0)
-    return log.repair.damaged_offsets()
-
-
-async def repair(log: PartitionLog, copies: Copies, accepted: range = range(0)) -> None:
-    await scrub(log)
-    for offsets in log.repair.damaged_segments():
-        await log.repair.repair_segment(offsets.start, copies, 0, accepted)
-    await log.repair.complete_producers()
-
-
-def unreadable_offsets(log: PartitionLog, intact: PartitionLog) -> list[int]:
-    """Read from each offset, and assert that whatever is returned is right."""
-    failed, batches = [], batches_of(intact)
-    for offset in range(log.log_end_offset):
-        try:
-            data = bytes(log.read(offset, 1000, end_offset=log.log_end_offset))
-        except LogDamagedError:
-            failed.append(offset)
-        else:
-            assert data
-            assert b"".join(raw for base, _, raw in batches if base >= offset).startswith(data), offset
-    return failed
-
-
-def assert_equal(log: PartitionLog, intact: PartitionLog) -> None:
-    assert not log.repair.is_needed
-    assert batches_of(log) == batches_of(intact)
-    assert log.leader_epochs() == intact.leader_epochs()
-    assert state_of(log).producers.view() == state_of(intact).producers.view()
-    assert log.open_transactions == intact.open_transactions
-    assert read_committed(log) == read_committed(intact)
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])

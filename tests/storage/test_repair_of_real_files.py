@@ -8,7 +8,7 @@ from pathlib import Path
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
 from tests.storage.batches import NOW_MS, batches_of
-from tests.storage.test_repair import (
+from tests.support.log_repair import (
     CONFIG,
     SIZE,
     assert_equal,

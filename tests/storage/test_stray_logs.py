@@ -9,7 +9,7 @@ from ottla.records.stream import decode_batches
 from ottla.storage.log_directory import LogIdentity
 from ottla.storage.stray_logs import NoStrayLogError, StrayLogs
 from tests.storage.batches import NOW_MS, batch, run
-from tests.storage.test_log_directory import CONFIG, NEW, OLD, loaded
+from tests.support.log_directories import CONFIG, NEW, OLD, loaded
 
 
 @pytest.fixture

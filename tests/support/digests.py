@@ -15,10 +15,10 @@ import msgspec
 import structlog
 
 from ottla.lab.loop import simulate
-from tests.cluster.groups.classic.test_simulation import simulate as groups
 from tests.kraft.raft.schedules import random_acts
 from tests.kraft.raft.simulation import Simulation
 from tests.simulation.chaos import random_faults, run_scenario
+from tests.support.classic_group_simulation import simulate as groups
 
 COUNT = 100
 ENCODER = msgspec.msgpack.Encoder(order="deterministic")

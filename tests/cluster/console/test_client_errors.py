@@ -8,8 +8,8 @@ from aiokafka.admin import AIOKafkaAdminClient, NewTopic
 
 from ottla.cluster.counters import COUNTED_ITEMS_MAX
 from ottla.v1 import admin_pb2, admin_pb2_grpc, log_pb2, log_pb2_grpc, messaging_pb2, messaging_pb2_grpc
-from tests.cluster.console.events.test_one_node import OneNode, one_node
 from tests.integration.groups_lab import until
+from tests.support.console_node import OneNode, one_node
 from tests.support.timeouts import LONG_LEASE
 
 LEASE = [f"{key}={value}" for key, value in LONG_LEASE.items()]

@@ -13,7 +13,7 @@ from ottla.cluster.console.events.metadata_events import MetadataEvents
 from ottla.cluster.console.events.takeovers import TakeoverWatches
 from ottla.cluster.console.history.sampler import NodeSampler
 from ottla.cluster.console.history.state_reporter import StateReporter
-from tests.cluster.console.events.test_one_node import one_node
+from tests.support.console_node import one_node
 
 
 @pytest.mark.parametrize(

@@ -21,9 +21,9 @@ from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.client_quotas import CONNECTION_CREATION_RATE, IP, PRODUCER_BYTE_RATE, USER, entity
 from ottla.kraft.metadata.image import MetadataImage
-from tests.cluster.security.tls.test_tls_listeners import HOST, LOOPS, framed, kafka, secured, until
 from tests.support.certificates import client_context, new_certificates
 from tests.support.timeouts import LIMIT_S
+from tests.support.tls_listeners import HOST, LOOPS, framed, kafka, secured, until
 
 BURST = int(BURST_S)
 """Connections that a rate of 1 allows at once."""

@@ -19,9 +19,9 @@ from ottla.records.buffer import Buffer
 from ottla.records.stream import decode_batches
 from ottla.v1 import log_pb2 as pb
 from tests.cluster.served import Served
-from tests.cluster.services.test_fetch import leading
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
+from tests.support.fetch_service import leading
 
 
 def lookup(_topic: str, _index: int) -> Partition:

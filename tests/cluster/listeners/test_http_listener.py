@@ -13,6 +13,7 @@ from ottla.cluster.listeners.http.hosts import AllowedHosts
 from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpResponse, HttpRouter, json
 from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.settings.endpoints import Endpoint
+from tests.support.http_responses import answers
 from tests.support.timeouts import LIMIT_S
 
 GET = b"GET /page?a=1 HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -37,16 +38,6 @@ async def with_listener(use: Callable[[int], Awaitable[None]], host: str = "127.
         await listener.opened.wait()
         await use(listener.port)
         serving.cancel()
-
-
-async def answers(port: int, sent: bytes) -> bytes:
-    """Send bytes, and return everything that arrives until the server closes the connection."""
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    writer.write(sent)
-    try:
-        return await reader.read()
-    finally:
-        writer.close()
 
 
 async def one(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:

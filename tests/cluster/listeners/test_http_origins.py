@@ -7,7 +7,7 @@ import pytest
 from ottla.cluster.listeners.http.origins import AllowedOrigins
 from ottla.cluster.settings import node_config
 from ottla.errors import OttlaError
-from tests.cluster.listeners.test_http_calls import HELLO, JSON, PUBLISH, Client, Publisher, with_listener
+from tests.support.http_calls import HELLO, JSON, PUBLISH, Client, Publisher, with_listener
 
 SHOP = "https://shop.example"
 ORIGINS = AllowedOrigins([SHOP, "http://LocalHost:5173"])

@@ -6,7 +6,7 @@ from ottla.client.kafka.listeners import matching_grpc_address
 from ottla.cluster.listeners.grpc.metadata import kafka_address
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint, node_endpoints
 from ottla.kraft.metadata.records import BrokerEndpoint, RegisterBroker
-from tests.kraft.metadata.test_image import image_of
+from tests.support.metadata_images import image_of
 
 
 def test_a_kafka_client_gets_an_ipv6_address_without_brackets() -> None:

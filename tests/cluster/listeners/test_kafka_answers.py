@@ -10,7 +10,7 @@ from ottla.cluster.listeners.kafka.connection import KafkaConnection
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.wire.headers import decode_request_header
-from tests.cluster.listeners.test_kafka_connection import produce, with_listener
+from tests.support.kafka_connection import produce, with_listener
 
 
 class Waiting(ApiDispatcher):

@@ -25,10 +25,10 @@ from ottla.storage.log_config import LogConfig
 from ottla.wire.codec import decode
 from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchResponse, FetchTopic
 from tests.cluster.replication.replicas import append, lead, replica
-from tests.cluster.services.test_fetch import handler, leading
 from tests.storage.batches import NOW_MS, batch
 from tests.support.callers import ANYBODY
 from tests.support.clocks import LoopSetClock
+from tests.support.fetch_service import handler, leading
 
 pytestmark = pytest.mark.virtual_time
 

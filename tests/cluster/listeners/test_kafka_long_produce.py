@@ -7,9 +7,9 @@ from ottla.records.compression import Compression
 from ottla.storage.log_config import LogConfig
 from ottla.wire.codec import decode
 from ottla.wire.messages.produce import ProduceResponse
-from tests.cluster.listeners.test_kafka_connection import answers, connected, heartbeat, produce, with_listener
 from tests.cluster.replication.replicas import lead, replica
 from tests.storage.batches import batch
+from tests.support.kafka_connection import answers, connected, heartbeat, produce, with_listener
 
 
 def test_a_slow_produce_is_appended_before_later_ones() -> None:

@@ -24,8 +24,8 @@ from ottla.v1 import common_pb2
 from ottla.v1 import log_pb2 as pb
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
-from tests.cluster.services.test_fetch import leading
 from tests.support.callers import ANYBODY
+from tests.support.fetch_service import leading
 
 QUIET = pb.StreamFetchResponse()
 

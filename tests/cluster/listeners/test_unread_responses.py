@@ -15,10 +15,10 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services import send_budget
 from ottla.cluster.services.send_budget import Recipient, SendBudget
 from ottla.v1 import messaging_pb2 as pb
-from tests.cluster.listeners.test_http_calls import HELLO, PUBLISH, Client, Publisher, code
-from tests.cluster.listeners.test_http_calls import with_listener as with_http_listener
-from tests.cluster.listeners.test_kafka_connection import answers, fetch, with_listener
-from tests.cluster.services.test_fetch import leading
+from tests.support.fetch_service import leading
+from tests.support.http_calls import HELLO, PUBLISH, Client, Publisher, code
+from tests.support.http_calls import with_listener as with_http_listener
+from tests.support.kafka_connection import answers, fetch, with_listener
 
 
 def writes_without_a_word(monkeypatch: pytest.MonkeyPatch) -> None:

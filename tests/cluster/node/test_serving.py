@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from ottla.storage.log_directory import LogDirectory
-from tests.cluster.console.events.test_one_node import one_node
+from tests.support.console_node import one_node
 
 
 async def test_a_new_node_checks_acls_while_it_still_writes_the_cluster_id(

@@ -1,12 +1,9 @@
 """Streams and calls between two nodes over real gRPC."""
 
 import asyncio
-import os
 import random
-import socket
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from pathlib import Path
 
 import pytest
 
@@ -15,6 +12,7 @@ from ottla.cluster.peers.network import AcceptedStream, Peer, PeerGoneError, Pee
 from ottla.cluster.replication.frames import FRAME_BYTES
 from ottla.local.ports import free_base_port
 from ottla.storage.log_config import MAX_BATCH_BYTES
+from tests.support.socket_options import unconfirmed_ms
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.usefixtures("long_connect_timeouts")
@@ -125,21 +123,3 @@ async def test_the_kernel_gives_up_a_connection_on_which_nothing_is_confirmed() 
             limits_ms = list(unconfirmed_ms(int(peer.address.rpartition(":")[2])))
         assert len(limits_ms) == 2
         assert all(0 < each <= 3000 for each in limits_ms)
-
-
-def unconfirmed_ms(port: int) -> Iterator[int]:
-    """Yield the TCP_USER_TIMEOUT of each of this process's connections from or to a port."""
-    for descriptor in os.listdir("/proc/self/fd"):
-        try:
-            if not Path(f"/proc/self/fd/{descriptor}").is_socket():
-                continue
-            found = socket.socket(fileno=os.dup(int(descriptor)))
-        except OSError:
-            continue
-        with found:
-            try:
-                ends = found.getsockname()[1], found.getpeername()[1]
-            except (OSError, IndexError):
-                continue
-            if port in ends:
-                yield found.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT)

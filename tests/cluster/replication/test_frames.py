@@ -5,7 +5,7 @@ import pytest
 from ottla.cluster.replication import frames, leader_session, replica_fetcher
 from ottla.lab.loop import simulate
 from tests.cluster.replication.replicas import append, lead, replica
-from tests.cluster.replication.test_replication import Pair
+from tests.support.replica_pair import Pair
 
 
 def test_a_frame_is_about_a_bounded_number_of_partitions(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,9 +6,9 @@ from ottla.cluster.replication.last_batch import crc_before
 from ottla.cluster.replication.partition import Partition
 from ottla.storage.disk_reads import BLOCKING
 from tests.cluster.replication.replicas import append, lead, replica
-from tests.cluster.replication.test_replication import Pair
 from tests.storage.batches import values_of
-from tests.storage.test_repair import compacted_log
+from tests.support.log_repair import compacted_log
+from tests.support.replica_pair import Pair
 
 
 def replica_with(node_id: int, *batches: tuple[int, bytes]) -> Partition:

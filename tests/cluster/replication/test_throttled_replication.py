@@ -7,7 +7,7 @@ import pytest
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.replication_quota import ReplicationQuota, Throttle
 from tests.cluster.replication.replicas import TOPIC_ID, append, lead, replica
-from tests.cluster.replication.test_replication import Pair
+from tests.support.replica_pair import Pair
 
 pytestmark = pytest.mark.virtual_time
 

@@ -27,36 +27,9 @@ from tests.cluster.replication.replicas import append, flush, lead, replica
 from tests.cluster.served import Served
 from tests.storage.batches import NOW_MS, batch, run
 from tests.support.callers import ANYBODY
+from tests.support.fetch_service import at, handler, leading, lookup
 
 pytestmark = pytest.mark.virtual_time
-
-
-def leading(index: int = 0, *sizes: int) -> Partition:
-    """A partition of one batch for each size, all committed."""
-    partition = replica(1, index)
-    partition.log.reconfigure(LogConfig(max_message_bytes=1 << 20))
-    lead(partition, 1, isr=(1,), min_isr=1)
-    for size in sizes:
-        append(partition, b"x" * size)
-    return partition
-
-
-def handler(*partitions: Partition) -> FetchService:
-    return FetchService(Served(lookup(*partitions)))
-
-
-def lookup(*partitions: Partition):  # type: ignore[no-untyped-def]
-    def find(topic: str, index: int) -> Partition:
-        for each in partitions:
-            if each.identity.partition == index:
-                return each
-        raise UnknownTopicOrPartitionError(f"there is no {topic}-{index}")
-
-    return find
-
-
-def at(offset: int, index: int = 0, *, epoch: int = -1, max_bytes: int = 1 << 20) -> FetchPosition:
-    return FetchPosition("t", index, offset, epoch, max_bytes)
 
 
 def fetch(

@@ -8,8 +8,8 @@ from ottla.cluster.services.fetch import FetchPosition, FetchService
 from ottla.cluster.services.subscriptions import FetchSubscriptions
 from tests.cluster.replication.replicas import append
 from tests.cluster.served import Served
-from tests.cluster.services.test_fetch import at, leading
 from tests.support.callers import ANYBODY
+from tests.support.fetch_service import at, leading
 
 
 class Harness:

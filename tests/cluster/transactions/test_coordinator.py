@@ -9,7 +9,7 @@ from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.transactions import coordinator
-from ottla.cluster.transactions.coordinator import FENCING_EPOCH, TransactionCoordinator, TransactionStep
+from ottla.cluster.transactions.coordinator import FENCING_EPOCH, Decision, TransactionCoordinator, TransactionStep
 from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState
 from ottla.cluster.transactions.requests import (
     TRANSACTION_PARTITIONS_MAX,
@@ -37,12 +37,14 @@ class Shard:
         self.refuses = False
         self.answers: list[Any] = []
         self.appended: list[TransactionStep] = []
+        self.decisions: list[Decision] = []
         self.fail_over(0)
 
     def fail_over(self, surviving_steps: int) -> None:
         self.log += [record for step in self.appended[:surviving_steps] for record in step.records]
         self.machine, self.appended = TransactionCoordinator(), []
-        for record in self.log:
+        for offset, record in enumerate(self.log):
+            self.machine.next_at(offset)
             self.machine.read(*record.encoded(), self.now)
         list(self.machine.read_all())
         self.machine.loaded(self.now)
@@ -69,10 +71,13 @@ class Shard:
             self.appended.append(step)
 
     def _apply(self, step: TransactionStep) -> None:
+        self.machine.next_at(len(self.log) if step.records else -1)
         self.log += step.records
         self.machine.replay(step.records)
         for number, answer in step.answers:
             self.answers[number] = answer
+        if step.on_commit is not None:
+            self.perform(step.on_commit())
 
     def commit(self) -> None:
         while self.appended:
@@ -80,6 +85,7 @@ class Shard:
 
     def complete(self) -> None:
         for decision in self.machine.take_decisions():
+            self.decisions.append(decision)
             self.send(CompleteTransaction(decision.transactional_id, decision))
 
     def sleep(self, duration_ms: int) -> None:
@@ -138,6 +144,10 @@ def test_the_answers_match_the_decisions_beyond_the_last_epoch(seed: int, bumps_
         producer = answer
     states = [record.metadata for record in shard.log if record.metadata]
     assert [state.partitions for state in states if state.state is TransactionState.PREPARE_COMMIT] == committed
+    assert shard.decisions
+    for decision in shard.decisions:
+        # Partitions tell a repeated marker from that of the next transaction by this offset.
+        assert shard.log[decision.offset].metadata == decision.metadata
     assert Shard(*shard.log).machine.committed == shard.machine.committed
     assert producer.producer_id != 1 or not bumps_epoch
 

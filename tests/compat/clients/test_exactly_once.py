@@ -18,9 +18,9 @@ from confluent_kafka.cimpl import NewTopic
 
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import HERE, java
-from tests.compat.clients.test_clients import Cluster, cluster
 from tests.compat.read_scenarios import offsets
 from tests.compat.target import Target
+from tests.support.client_cluster import Cluster, cluster
 from tests.support.timeouts import LIMIT_S
 
 __all__ = ["cluster"]

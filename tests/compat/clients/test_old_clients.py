@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.compat.clients.programs import BUILD_S, EVERYTHING, HERE, LIMIT_S, fetch, java, python_with, run, tool
-from tests.compat.clients.test_clients import Cluster, cluster
+from tests.support.client_cluster import Cluster, cluster
 
 __all__ = ["cluster"]
 

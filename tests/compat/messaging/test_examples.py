@@ -28,7 +28,8 @@ from tests.compat.messaging.programs import (
     working,
 )
 from tests.compat.messaging.stopping_server import stopping_server
-from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
+from tests.support.example_waits import until
+from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
@@ -58,15 +59,6 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
 
 def addresses(programs: Programs, cluster: LocalCluster, node_ids: Sequence[int] = (1, 2, 3)) -> str:
     return ",".join(cluster.node(node_id).addresses()[programs.listener] for node_id in node_ids)
-
-
-def until(output: Path, count: int) -> None:
-    """Wait until the workers have received `count` distinct records."""
-    deadline_s = time.monotonic() + LIMIT_S
-    while len(set(received(output))) < count:
-        errors = output.with_suffix(".errors").read_text("utf-8")[-2000:]
-        assert time.monotonic() < deadline_s, f"{len(set(received(output)))} of {count}: {errors}"
-        time.sleep(0.05)
 
 
 def until_committed(cluster: LocalCluster, count: int) -> None:

@@ -1,7 +1,6 @@
 """The Python example behind nginx and haproxy, configured as in docs/reference/grpc.md."""
 
 import random
-import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -12,22 +11,14 @@ import pytest
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
-from tests.compat.messaging.programs import REFERENCE, blocks, build, publishing, working
-from tests.compat.messaging.test_examples import until
-from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
+from tests.compat.messaging.programs import build, publishing, working
 from tests.compat.proxies.running import SILENCE_S, running
 from tests.integration.messaging.grpc_consumer import Stream
+from tests.support.example_waits import until
+from tests.support.load_balancers import shown
+from tests.support.three_nodes import ottla, three_nodes
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy")]
-
-
-def shown(proxy: str, cluster: LocalCluster, port: int) -> str:
-    """Return the page's configuration with this test's ports."""
-    (text,) = blocks(REFERENCE, proxy)
-    for number, each in enumerate(cluster.nodes, start=1):
-        text = text.replace(f"127.0.0.1:1909{number}", each.grpc)
-        text = text.replace(f"port 1939{number}", f"port {each.http.rpartition(':')[2]}")
-    return re.sub(r":?\b9091\b", f"127.0.0.1:{port}", text)
 
 
 @pytest.mark.parametrize(("proxy", "fault"), [("nginx", LocalCluster.kill), ("haproxy", LocalCluster.pause)])

@@ -20,10 +20,10 @@ from ottla import Admin
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.messaging.programs import GROUP, Programs, Worker, build, numbers_by_key, publishing, received
-from tests.compat.messaging.test_load_balancers import shown
-from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
 from tests.compat.proxies.running import running
+from tests.support.load_balancers import shown
 from tests.support.seeds import scaled
+from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("nginx", "haproxy", "go", "node", "java")]

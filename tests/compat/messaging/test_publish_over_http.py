@@ -1,12 +1,9 @@
 """Publishing over HTTP with the commands of docs/reference/grpc.md and with Connect's client."""
 
-import asyncio
 import json
-import random
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -15,10 +12,9 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.layout import LocalNode
-from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import node
 from tests.compat.messaging.programs import REFERENCE, blocks
-from tests.integration.node_logs import assert_quiet
+from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -27,24 +23,6 @@ pytestmark = pytest.mark.level("nightly")
 CONNECT = Path(__file__).parent / "connect"
 PUBLISHES, PULLS = blocks(REFERENCE, "sh")
 PUBLISH = "/ottla.v1.MessagingService/Publish"
-
-
-def ottla(cluster: LocalCluster, *words: str) -> str:
-    """Return a command's output."""
-    command = [sys.executable, "-m", "ottla", *words, "--bootstrap", cluster.bootstrap]
-    return subprocess.run(command, check=True, capture_output=True, text=True, timeout=LIMIT_S).stdout
-
-
-@contextmanager
-def three_nodes(folder: Path) -> Iterator[LocalCluster]:
-    """Run three nodes, and check afterwards that their logs are clean."""
-    made = LocalCluster.init(folder, base_port=free_base_port(3, random.Random()))
-    try:
-        asyncio.run(made.up())
-        yield made
-    finally:
-        made.down()
-        assert_quiet(each.log for each in made.nodes)
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,7 @@ from ottla.v1.messaging_pb2_grpc import MessagingServiceStub
 from tests.compat.clients.programs import go
 from tests.compat.messaging.programs import EXAMPLES, GUIDE, REFERENCE, blocks
 from tests.compat.messaging.stopping_server import stopping_server
-from tests.compat.messaging.test_publish_over_http import ottla, three_nodes
+from tests.support.three_nodes import ottla, three_nodes
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 

@@ -15,12 +15,12 @@ from benchmarks.clusters import KAFKA_POM
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.compat.clients.programs import java
-from tests.compat.clients.test_clients import Cluster, cluster
 from tests.compat.group import Group
 from tests.compat.target import Target
 from tests.compat.transaction import Producer
 from tests.compat.transaction_scenarios import read
 from tests.integration.operations.commands import ottla
+from tests.support.client_cluster import Cluster, cluster
 from tests.support.timeouts import LIMIT_S
 
 __all__ = ["cluster"]

@@ -17,10 +17,10 @@ from ottla.kraft.metadata.acls import ResourceKind
 from ottla.sync import Admin
 from ottla.v1 import admin_pb2 as pb
 from tests.cluster.security.authorization.secured import METHODS
-from tests.cluster.security.authorization.test_denial_matrix import fill
 from tests.integration.console.failing_app import running_app
 from tests.integration.console.operations_client import OperationAnswer, OperationsClient, running_secure_node
 from tests.integration.console.route_samples import sample_request
+from tests.support.filled_requests import fill
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")

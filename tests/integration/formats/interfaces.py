@@ -22,7 +22,7 @@ from ottla.cluster.metrics.kafka_names import CONFLUENT, STRIMZI
 from ottla.cluster.settings.node_config import known_keys
 from ottla.v1 import admin_pb2, common_pb2, groups_pb2, log_pb2, messaging_pb2
 from ottla.wire.api_versions import MESSAGES
-from tests.cluster.metrics.test_kafka_names import facts, text
+from tests.support.metrics import facts, text
 
 FOLDER = Path(__file__).parent
 

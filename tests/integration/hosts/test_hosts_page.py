@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.hosts.data_center import NODE_IDS, DataCenter, data_center, until
 from tests.integration.node_logs import COMPLAINTS
-from tests.integration.security.test_security_page import blocks
+from tests.support.security_page import blocks
 from tests.support.tracked import ROOT
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("network-namespaces", "systemd")]

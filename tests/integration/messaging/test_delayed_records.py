@@ -19,7 +19,7 @@ from ottla.lab.cluster import Cluster
 from ottla.records.key_partition import partition_for_key
 from ottla.v1 import messaging_pb2 as pb
 from tests.compat.clients.programs import ROOT
-from tests.integration.messaging.test_publish import places, publish_with_retries, refusal, request
+from tests.support.publishing import places, publish_with_retries, refusal, request
 
 DELAY_MS = 1000
 REQUESTS = 300

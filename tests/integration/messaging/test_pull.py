@@ -1,6 +1,5 @@
 """Pull and Acknowledge work for any client on any node."""
 
-from collections.abc import Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from typing import Any
@@ -13,27 +12,11 @@ from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
+from tests.support.pulling import publish, pull, texts
 from tests.support.timeouts import LIMIT_S
 
 SHORT_MS = 300
 TOO_MANY = 100
-
-
-def publish(listener: Any, topic: str, keys: Iterable[str]) -> None:
-    """Publish a record for each key, with its index as the value."""
-    records = [log_pb2.Record(key_text=key, value_text=str(place)) for place, key in enumerate(keys)]
-    listener.Publish(pb.PublishRequest(topic=topic, records=records))
-
-
-def pull(listener: Any, group: str, *topics: str, **wanted: Any) -> Sequence[pb.ReceivedRecord]:
-    """Make one Pull call and return its records."""
-    request = pb.PullRequest(group=group, topics=topics, text=True, **wanted)
-    return listener.Pull(request, timeout=LIMIT_S).records  # type: ignore[no-any-return]
-
-
-def texts(records: Iterable[pb.ReceivedRecord]) -> list[str]:
-    """Return the records' values."""
-    return [each.record.value_text for each in records]
 
 
 def test_any_node_serves_pulls_and_acks(ottla_cluster: Cluster, listeners: list[Any]) -> None:

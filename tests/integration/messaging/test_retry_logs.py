@@ -11,7 +11,7 @@ from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.lab.cluster import Cluster
 from ottla.retries import topic_names
 from tests.integration.messaging.grpc_consumer import Stream
-from tests.integration.messaging.test_pull import publish, pull, texts
+from tests.support.pulling import publish, pull, texts
 from tests.support.timeouts import LIMIT_S
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, removed_afterwards
-from tests.integration.security.test_security_page import blocks
 from tests.needs import find_program
+from tests.support.security_page import blocks
 
 pytestmark = [
     pytest.mark.level("nightly"),

@@ -13,9 +13,9 @@ import pytest
 
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.integration.security.test_security_page import blocks, until
 from tests.ottla.cli import conftest
 from tests.ottla.cli.conftest import Ottla
+from tests.support.security_page import blocks, until
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(600)]
 ottla = conftest.ottla

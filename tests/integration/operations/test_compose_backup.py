@@ -10,7 +10,7 @@ import pytest
 import ottla
 import ottla.sync
 from tests.integration.operations.compose import COMMAND_S, ROOT, Compose, removed_afterwards
-from tests.integration.security.test_security_page import blocks
+from tests.support.security_page import blocks
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2")]
 

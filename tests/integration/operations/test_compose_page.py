@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.operations.compose import COMMAND_S, Compose, docker, removed_afterwards
-from tests.integration.security.test_security_page import blocks
+from tests.support.security_page import blocks
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.needs("docker", "compose-v2"), pytest.mark.timeout(900)]
 

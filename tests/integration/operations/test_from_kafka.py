@@ -16,7 +16,7 @@ from confluent_kafka.cimpl import NewTopic
 from ottla.local.ports import free_base_port
 from tests.cluster.settings.kafka_examples import SERVER_PROPERTIES, combined_node, single_node
 from tests.integration.operations.compose import Compose, build
-from tests.integration.security.test_security_page import blocks
+from tests.support.security_page import blocks
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = [pytest.mark.level("nightly"), pytest.mark.timeout(900)]

@@ -8,8 +8,7 @@ import signal
 import stat
 import subprocess
 import sys
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -18,7 +17,8 @@ import ottla.sync
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
 from tests.integration.node_logs import assert_quiet
-from tests.integration.test_monitoring import Prometheus
+from tests.support.prometheus import Prometheus
+from tests.support.security_page import blocks, until
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -72,20 +72,6 @@ class Terminal:
         with ottla.sync.Consumer(self.cluster.admin_access()) as consumer:
             ends = consumer.offsets(dict.fromkeys(consumer.partitions_of("orders"), ottla.OffsetSpec.LATEST))
         return sum(each.offset for each in ends.values())
-
-
-def blocks(page: str, heading: str, language: str) -> list[str]:
-    section = (ROOT / page).read_text(encoding="utf-8").partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    found = [code for fence, code in re.findall(r"```(\w*)\n(.*?)```", section, re.DOTALL) if fence == language]
-    assert found, f"{page} has no {language} in {heading}"
-    return found
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline_s = time.monotonic() + LIMIT_S
-    while not condition():
-        assert time.monotonic() < deadline_s
-        time.sleep(0.1)
 
 
 @pytest.fixture(scope="module")

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from ottla.retries.core.policy import Failure, Retry
-from tests.integration.upgrade.test_upgrade import Program, old
 from tests.ottla.retries.partitions import Process
+from tests.support.releases import Program, old
 
 __all__ = ["old"]
 

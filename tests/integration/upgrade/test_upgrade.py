@@ -9,7 +9,6 @@ import os
 import random
 import subprocess
 import sys
-import tomllib
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from pathlib import Path
@@ -26,28 +25,15 @@ from ottla.local.ports import free_base_port
 from ottla.records.stream import decode_batches
 from tests.integration.operations.commands import ottla as command
 from tests.integration.upgrade.load import PARTITIONS
+from tests.support.releases import FOLDER, Program, old
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
+__all__ = ["old"]
+
 pytestmark = pytest.mark.level("nightly")
 
-FOLDER = Path(__file__).parent
-RELEASES: dict[str, str] = tomllib.loads((FOLDER / "releases.toml").read_text(encoding="utf-8"))
-Program = dict[str, str]
-"""The environment in which Python imports one version of Ottla."""
 CURRENT: Program = {**os.environ, "PYTHONPATH": str(ROOT)}
-
-
-@pytest.fixture(params=RELEASES)
-def old(request: pytest.FixtureRequest, tmp_path: Path) -> Program:
-    """An earlier release, installed into a folder. It uses the libraries of this environment."""
-    source, installed = tmp_path / "source", tmp_path / "installed"
-    subprocess.run(["git", "clone", "--quiet", "--no-checkout", ROOT, source], check=True)
-    subprocess.run(["git", "checkout", "--quiet", RELEASES[request.param]], cwd=source, check=True)
-    subprocess.run(
-        [sys.executable, "-m", "pip", "install", "-q", "--no-deps", "--target", installed, source], check=True
-    )
-    return {**os.environ, "PYTHONPATH": str(installed)}
 
 
 class MixedNodes:

@@ -7,8 +7,9 @@ import pytest
 from ottla.kraft.metadata import records as r
 from ottla.kraft.metadata.delta import MetadataDelta
 from ottla.kraft.metadata.effective_config import topic_resource
-from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, snapshot_records
+from ottla.kraft.metadata.image import EMPTY_IMAGE, snapshot_records
 from tests.kraft.metadata.lab import Lab
+from tests.support.metadata_images import image_of
 
 A, B = UUID(int=1), UUID(int=2)
 
@@ -19,12 +20,6 @@ def partition(topic_id: UUID, number: int = 0) -> r.PartitionRecord:
 
 def shrink(topic_id: UUID, epoch: int = 1) -> r.PartitionChange:
     return r.PartitionChange(topic_id=topic_id, partition=0, partition_epoch=epoch, isr=(1,))
-
-
-def image_of(*batch: r.Record, base: MetadataImage = EMPTY_IMAGE) -> MetadataImage:
-    delta = MetadataDelta(base)
-    delta.replay_all(batch)
-    return delta.apply(base.offset + 1, 1)
 
 
 TWO = image_of(

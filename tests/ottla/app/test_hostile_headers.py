@@ -7,19 +7,13 @@ from hypothesis import strategies as st
 
 from ottla import App, DeadLetter, Message, Retry, RetryTopics
 from ottla.records.record import Header
-from ottla.retries.core import dead_letter_records as dead
 from ottla.retries.core.header_escapes import ESCAPE
-from ottla.retries.core.retry_log_records import PREFIX, RetryLogRecord, RetryRecordType
+from ottla.retries.core.retry_log_records import PREFIX
 from ottla.retries.core.retry_topics import DUE
 from ottla.testing import TestApp
+from tests.support.hostile_headers import EDIT, NAMES, PAYMENT, VALUES
 from tests.support.seeds import scaled
 
-PAYMENT = dead.dead_letter_headers(
-    (), dead.RecordOrigin("payments", 0, 0, 0, "shop"), dead.FailureReason("a", "b", "c")
-)
-EDIT = dead.decision_headers(dead.DeadLetterVerdict.EDITED, [0], timestamp_ms=1)
-NAMES = [*(PREFIX + field for field in RetryLogRecord._fields), *dict(PAYMENT), *dict(EDIT), dead.READ_FROM, "other"]
-VALUES = [None, b"0", b"1", b"payments 0 0", *(word.encode() for word in (*RetryRecordType, *dead.DeadLetterVerdict))]
 HEADERS = st.lists(
     st.tuples(st.sampled_from([*NAMES, *(ESCAPE + name for name in NAMES)]), st.sampled_from(VALUES)), max_size=6
 )

@@ -15,8 +15,8 @@ from ottla.retries import action_writer, topic_names
 from ottla.retries.core.policy import AfterExhaustion
 from ottla.retries.ports import NewRecord
 from tests.ottla.app.harness import EXPIRES_S, Process
-from tests.ottla.app.test_hostile_headers import NAMES, VALUES
-from tests.ottla.app.test_simulation import KEYS, LIMIT_S, PARTITIONS, RECORDS, History
+from tests.support.app_history import KEYS, LIMIT_S, PARTITIONS, RECORDS, History
+from tests.support.hostile_headers import NAMES, VALUES
 from tests.support.seeds import seeds
 
 Position = tuple[int, int]

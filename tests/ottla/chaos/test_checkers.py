@@ -32,7 +32,7 @@ from ottla.chaos.history import (
 )
 from ottla.chaos.scenario import ChaosScenario, FaultRule, Guarantees
 from tests.ottla.chaos.histories import GOOD, SENDS, final, poll, send
-from tests.ottla.chaos.test_transaction_checkers import BAD_TRANSACTIONS
+from tests.support.bad_transactions import BAD_TRANSACTIONS
 
 
 def commit(time: float, client: str, offset: int, status: OpStatus = "ok") -> CommitOp:

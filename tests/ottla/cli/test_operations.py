@@ -3,7 +3,7 @@
 import asyncio
 import random
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -12,24 +12,11 @@ from ottla import App, Retry
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
 from ottla.local.ports import free_base_port
-from tests.ottla.cli.conftest import Ottla, Ran
+from tests.ottla.cli.conftest import Ottla
+from tests.support.operations_guide import TEXT, Operator, documented
 from tests.support.timeouts import LIMIT_S
 
 pytestmark = pytest.mark.level("nightly")
-
-DOCS = Path(__file__).parents[3] / "docs/guides"
-# tests/integration/hosts, test_host_nodes.py, test_transactions.py and tests/integration/kubernetes run these pages.
-RUN_ELSEWHERE = {
-    DOCS / "operations" / f"{name}.md" for name in ("hosts", "backup", "cores", "transactions", "kubernetes")
-}
-PAGES = [
-    DOCS / "compose.md",
-    DOCS / "local-cluster.md",
-    *sorted(set((DOCS / "operations").glob("*.md")) - RUN_ELSEWHERE),
-    *(DOCS.parent / "reference" / f"{name}.md" for name in ("logs", "monitoring", "operations")),
-]
-TEXT = "\n".join(page.read_text(encoding="utf-8") for page in PAGES)
-BLOCK = re.compile(r"^```\w*\n(.*?)^```\n", re.DOTALL | re.MULTILINE)
 
 
 @pytest.fixture
@@ -40,41 +27,6 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
         yield made
     finally:
         made.down()
-
-
-def documented(text: str = TEXT) -> list[str]:
-    """Return all `ottla` commands in the code blocks and in the prose, where a command may be incomplete."""
-    lines = [line.removeprefix("$ ").split("  #")[0] for line in "".join(BLOCK.findall(text)).splitlines()]
-    commands = [part.strip() for line in lines for part in line.split(" && ")]
-    commands += re.findall(r"`(ottla [^`]+)`", BLOCK.sub("", text))
-    return [" ".join(each.split()[1:]) for each in commands if each.startswith("ottla ")]
-
-
-class Operator:
-    """Runs the documented commands. `more`: extra arguments. `instead`: replacements for words of the command."""
-
-    def __init__(self, ottla: Ottla) -> None:
-        self._ottla = ottla
-        self.done: list[str] = []
-
-    def __call__(self, line: str, more: str = "", stdin: str = "", **instead: str) -> str:
-        return self._run(0, line, more, instead, stdin)
-
-    def finds(self, line: str) -> str:
-        """Run a command that must exit with code 1."""
-        return self._run(1, line, "", {})
-
-    def _run(self, code: int, line: str, more: str, instead: Mapping[str, str], stdin: str = "") -> str:
-        self.done.append(line)
-        for word, meant in instead.items():
-            line = re.sub(rf"(?<= ){re.escape(word)}\b", meant, line)
-        ran: Ran = self._ottla(f"{line} {more}", stdin=stdin)
-        assert ran.code == code, f"{line}: {ran.err}"
-        return ran.out + ran.err
-
-    def waits(self) -> None:
-        """Wait until the cluster is healthy."""
-        self("cluster check --wait 30s", **{"30s": f"{LIMIT_S}s"})
 
 
 def test_every_command_does_what_the_page_says(

@@ -14,7 +14,7 @@ from ottla.local.ports import free_base_port
 from ottla.records.record import BatchBuilder
 from ottla.sync import Producer
 from tests.ottla.cli.conftest import Ottla
-from tests.ottla.cli.test_operations import DOCS, Operator, documented
+from tests.support.operations_guide import DOCS, Operator, documented
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -24,6 +24,7 @@ from ottla.lab.cluster import Cluster
 from ottla.payloads.errors import PayloadError
 from ottla.retries.core.message_id import OUTBOX_ID
 from tests.ottla.database.postgres import Postgres
+from tests.support.outbox import add, drain
 from tests.support.timeouts import LIMIT_S
 from tests.support.tracked import ROOT
 
@@ -32,23 +33,6 @@ from tests.support.tracked import ROOT
 def outbox(database: Database, ottla_cluster: Cluster) -> Outbox:
     """An outbox for the test's database and cluster."""
     return Outbox(database, ottla_cluster.grpc)
-
-
-def drain(outbox: Outbox) -> None:
-    """Drain the outbox, as a user's test would."""
-
-    async def work() -> None:
-        async with asyncio.timeout(LIMIT_S):
-            await outbox.drain()
-
-    asyncio.run(work())
-
-
-def add(engine: Engine, outbox: Outbox, topic: str, numbers: Sequence[int], keys: int = 5) -> None:
-    """Add one record per number to the outbox, in one transaction."""
-    with Session(engine) as session, session.begin():
-        for number in numbers:
-            outbox.add(session, topic, {"number": number}, key=f"key-{number % keys}")
 
 
 def numbers_by_key(records: Sequence[ConsumerRecord]) -> dict[bytes | None, list[int]]:

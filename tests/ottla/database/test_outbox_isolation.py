@@ -12,7 +12,7 @@ from ottla import App, Producer
 from ottla.database import Database, Outbox
 from ottla.database.tables import outbox as table
 from ottla.lab.cluster import Cluster
-from tests.ottla.database.test_outbox import add, drain
+from tests.support.outbox import add, drain
 from tests.support.timeouts import LIMIT_S
 
 

@@ -1,7 +1,6 @@
 """An error response covers every item of its request, in every version."""
 
 import random
-from collections.abc import Iterator
 
 import pytest
 
@@ -14,21 +13,12 @@ from ottla.wire.messages.fetch import FetchPartition, FetchRequest, FetchRespons
 from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseBroker, MetadataResponseTopic
 from ottla.wire.messages.produce import ProduceRequest, ProduceResponse
-from ottla.wire.schema import KafkaMessage, Response
+from ottla.wire.schema import Response
 from tests.ottla.wire.samples import sample
+from tests.support.error_codes import codes
 
 CODE = ErrorCode.COORDINATOR_NOT_AVAILABLE
 REFUSED = [each for each in ApiKey if each not in (*LEFT_ALONE, ApiKey.METADATA)]
-
-
-def codes(message: KafkaMessage) -> Iterator[int]:
-    """Yield all error codes of a response, including nested ones."""
-    for field in message.FIELDS:
-        found = getattr(message, field.name)
-        if field.name.endswith("error_code") and found:
-            yield found
-        for each in found if field.array and field.item and found else ():
-            yield from codes(each)
 
 
 def sent(answer: Response, version: int) -> Response:

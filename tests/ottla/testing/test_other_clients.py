@@ -7,7 +7,7 @@ import pytest
 
 from ottla.lab.cluster import Cluster
 from tests.compat.clients.programs import EVERYTHING, FAILOVER, built, python, run, with_needs
-from tests.compat.clients.test_clients import FRAMEWORKS, IN_HERE
+from tests.support.client_cluster import FRAMEWORKS, IN_HERE
 
 pytestmark = pytest.mark.level("nightly")
 

@@ -11,9 +11,9 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
-from tests.simulation.messages.test_messages import small_cluster
-from tests.simulation.messages.test_traffic import TOPIC, consume
 from tests.support.callers import ANYBODY
+from tests.support.consume_stream import TOPIC, consume
+from tests.support.small_cluster import small_cluster
 
 
 @pytest.mark.virtual_time

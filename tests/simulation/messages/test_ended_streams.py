@@ -20,8 +20,8 @@ from ottla.retries.core.engine import RetryEngine
 from ottla.retries.dispatcher import Dispatcher
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line, Publisher, subscribe
-from tests.simulation.messages.test_messages import small_cluster
 from tests.support.callers import ANYBODY
+from tests.support.small_cluster import small_cluster
 
 STREAMS = 3
 HOLDS_RECORDS = (HostedConsumer, AssignedPartitions, OutstandingRecords, InFlightRecords, Dispatcher, RetryEngine)

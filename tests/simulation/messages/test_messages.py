@@ -11,18 +11,17 @@ from ottla.cluster.messaging.consumers import consumer_registry
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
-from ottla.lab.sim_cluster import SimCluster, until
+from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import create_topic, equal_logs
 from tests.simulation.chaos import ChaosCluster, random_faults
 from tests.simulation.groups import create_offsets_topic
 from tests.simulation.messages.clients import Journal, Line, Publisher, Worker, look_on, subscribe
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+from tests.support.small_cluster import SETTLE_S, small_cluster
 
 PARTITIONS = 2
 CHUNK = 5
-SETTLE_S = 120.0
-REPLICATED = {"default.replication.factor": "3", "min.insync.replicas": "2"}
 
 
 class Bugs:
@@ -72,16 +71,6 @@ async def scenario(seed: int) -> Journal:
 def test_messages_survive_random_faults(first: int) -> None:
     # A seed with few records may have no confirmed acknowledgment, so only the sum is checked.
     assert sum(len(simulate(scenario(seed)).kept) for seed in range(first, first + CHUNK))
-
-
-async def small_cluster(seed: int) -> SimCluster:
-    """Return a cluster with a one-partition topic and the offsets topic."""
-    cluster = SimCluster(seed)
-    cluster.static |= REPLICATED
-    cluster.start_all()
-    await create_topic(cluster, cluster.stream("admin"), 1, min_isr=2)
-    await create_offsets_topic(cluster)
-    return cluster
 
 
 @pytest.mark.level("ci")

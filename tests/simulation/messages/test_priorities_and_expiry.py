@@ -15,8 +15,8 @@ from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import Journal, Line, subscribe
-from tests.simulation.messages.test_messages import small_cluster
 from tests.support.callers import ANYBODY
+from tests.support.small_cluster import small_cluster
 
 pytestmark = pytest.mark.virtual_time
 

@@ -18,8 +18,8 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.loop import simulate
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
-from tests.simulation.messages.test_messages import small_cluster
 from tests.support.callers import ANYBODY
+from tests.support.small_cluster import small_cluster
 
 TOPIC, CALLERS = "rounds", 63
 

@@ -15,9 +15,9 @@ from ottla.lab.sim_cluster import SimCluster, until
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.clients import GROUP, Journal, Publisher
-from tests.simulation.messages.test_messages import SETTLE_S, small_cluster
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+from tests.support.small_cluster import SETTLE_S, small_cluster
 
 pytestmark = pytest.mark.virtual_time
 

@@ -1,12 +1,8 @@
 """Records of Consume and Pull count as traffic of their topic, at the node that sends them to the client."""
 
-import asyncio
-from typing import Any
-
 import pytest
 
 from ottla.cluster.counters import RequestDurations
-from ottla.cluster.listeners.grpc.consume import GrpcConsume
 from ottla.cluster.listeners.grpc.publish import GrpcPublish
 from ottla.cluster.listeners.grpc.pull import GrpcPull
 from ottla.cluster.node.broker import Broker
@@ -14,22 +10,9 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.messages.clients import Journal, Line
-from tests.simulation.messages.test_messages import small_cluster
 from tests.support.callers import ANYBODY
-
-TOPIC, PUBLISHED, DELIVERED, VALUE_BYTES = "single", 50, 10, 1000
-
-
-async def consume(broker: Broker, group: str, line: Any) -> int:
-    wanted = pb.Subscription(group=group, topics=[TOPIC], max_outstanding_records=DELIVERED, text=True)
-    line.say(pb.ConsumeRequest(subscribe=wanted))
-    listener = GrpcConsume(broker.deliveries, broker.admin, broker.authorizer, broker.environment.counters.traffic)
-    async with asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.serve(ANYBODY, line))
-        while not (records := (await line.hear()).records):
-            pass
-        serving.cancel()
-    return len(records)
+from tests.support.consume_stream import DELIVERED, PUBLISHED, TOPIC, VALUE_BYTES, consume
+from tests.support.small_cluster import small_cluster
 
 
 async def pull(broker: Broker, group: str) -> int:

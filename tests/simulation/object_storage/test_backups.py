@@ -36,11 +36,11 @@ from tests.simulation.object_storage.backed_up import (
     numbered,
     restored,
 )
-from tests.simulation.transactions.clients import simulated
+
+pytestmark = pytest.mark.virtual_time
 
 
 @pytest.mark.parametrize("url", [URL, "az://other", ""])
-@simulated
 async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str) -> None:
     """redpanda#10297, redpanda#13727."""
     async with backed_up_cluster(3) as source:
@@ -78,7 +78,6 @@ async def test_a_restore_has_everything_and_leaves_the_source_alone(url: str) ->
             assert await cluster.read() == numbered(range(5, 50))
 
 
-@simulated
 async def test_a_restored_topic_serves_before_anything_is_downloaded() -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -91,7 +90,6 @@ async def test_a_restored_topic_serves_before_anything_is_downloaded() -> None:
             assert (status.sources, status.source_bytes) == ([URL], point.size_bytes)
 
 
-@simulated
 async def test_compaction_revives_no_key_and_shrinks_the_backup() -> None:
     async with backed_up_cluster() as source:
         await source.create(COMPACTED)
@@ -115,7 +113,6 @@ async def test_compaction_revives_no_key_and_shrinks_the_backup() -> None:
 
 
 @pytest.mark.parametrize("configs", [TIERED, COMPACTED], ids=["tiered", "compacted"])
-@simulated
 async def test_a_deleted_topic_returns_and_accepts_its_old_producer(configs: dict[str, str]) -> None:
     """redpanda#31659."""
     builder = BatchBuilder()
@@ -135,7 +132,6 @@ async def test_a_deleted_topic_returns_and_accepts_its_old_producer(configs: dic
         assert await cluster.append(batch) == 1
 
 
-@simulated
 async def test_offsets_beyond_32_bits_are_restored() -> None:
     """automq#3339."""
     async with backed_up_cluster() as source:
@@ -153,7 +149,6 @@ async def test_offsets_beyond_32_bits_are_restored() -> None:
             assert (await cluster.read()).items() >= {0: "low", 1 << 32: "high", last: "last"}.items()
 
 
-@simulated
 async def test_an_interrupted_restore_continues_from_a_copied_backup(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(restore, "RECORDS_PER_ENTRY", 1)
     topics = [TOPIC, *map(str, range(20))]
@@ -180,7 +175,6 @@ async def test_an_interrupted_restore_continues_from_a_copied_backup(monkeypatch
         assert await cluster.offset() == 1
 
 
-@simulated
 async def test_a_restore_explains_what_it_refuses() -> None:
     async with (
         backed_up_cluster() as first,
@@ -207,7 +201,6 @@ async def test_a_restore_explains_what_it_refuses() -> None:
         assert await cluster.read() == {0: "2"}
 
 
-@simulated
 async def test_a_cluster_is_still_empty_after_its_check() -> None:
     async with backed_up_cluster() as source, backed_up_cluster(seed=2, stores=source.stores) as cluster:
         for checked in (source, cluster):
@@ -219,7 +212,6 @@ async def test_a_cluster_is_still_empty_after_its_check() -> None:
         assert await cluster.read() == {0: "kept"}
 
 
-@simulated
 async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
     async with backed_up_cluster() as cluster, backed_up_cluster(seed=2, stores=cluster.stores) as neighbour:
         for owner, topic in ((cluster, "deleted"), (cluster, TOPIC), (neighbour, TOPIC)):
@@ -244,7 +236,6 @@ async def test_only_old_objects_that_nothing_names_are_deleted() -> None:
         assert not await neighbour.verify(neighbours_point)
 
 
-@simulated
 async def test_objects_whose_commits_are_lost_with_the_quorum_are_found() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create(TIERED)
@@ -261,7 +252,6 @@ async def test_objects_whose_commits_are_lost_with_the_quorum_are_found() -> Non
         assert await cluster.read() == numbered(range(80))
 
 
-@simulated
 async def test_a_folder_without_its_mount_gets_no_objects() -> None:
     async with backed_up_cluster(url="file:///backup") as cluster:
         await cluster.create(TIERED)
@@ -275,7 +265,6 @@ async def test_a_folder_without_its_mount_gets_no_objects() -> None:
         await cluster.until_remote(20)
 
 
-@simulated
 async def test_the_controller_ignores_outdated_changes_and_keeps_the_others_in_snapshots() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -292,7 +281,6 @@ async def test_the_controller_ignores_outdated_changes_and_keeps_the_others_in_s
         assert loaded.image == image
 
 
-@simulated
 async def test_a_new_store_needs_the_metadata_level_and_the_right_to_alter_the_cluster() -> None:
     async with backed_up_cluster(authorizer_class_name="StandardAuthorizer", initial_metadata_level=2) as cluster:
         pattern = acls.ResourcePattern(acls.ResourceKind.CLUSTER, acls.PatternType.LITERAL, acls.CLUSTER_NAME)
@@ -309,7 +297,6 @@ async def test_a_new_store_needs_the_metadata_level_and_the_right_to_alter_the_c
         assert not cluster.stores.requests
 
 
-@simulated
 async def test_a_backup_of_many_small_segments_is_not_replaced_again_and_again(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(uploads, "OBJECT_CHUNKS_MAX", 2)
     async with backed_up_cluster() as cluster:
@@ -321,7 +308,6 @@ async def test_a_backup_of_many_small_segments_is_not_replaced_again_and_again(m
         assert cluster.replica().remote.version <= version + 1
 
 
-@simulated
 async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.configure({"backup.retention.ms": "0"}, None)
@@ -334,7 +320,6 @@ async def test_an_erased_value_leaves_the_backup_of_a_quiet_partition() -> None:
         assert not any(b"personal data" in data for data, _ in cluster.stores.objects.values())
 
 
-@simulated
 async def test_a_restored_copy_keeps_only_its_own_part_of_the_objects() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.configure({"backup.retention.ms": "0"}, None)
@@ -350,7 +335,6 @@ async def test_a_restored_copy_keeps_only_its_own_part_of_the_objects() -> None:
         assert (await cluster.read("copy"), await cluster.read()) == (numbered(range(2)), {79: "79"})
 
 
-@simulated
 async def test_an_old_backup_keeps_its_records_its_offsets_and_its_nodes_defaults(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -369,7 +353,6 @@ async def test_an_old_backup_keeps_its_records_its_offsets_and_its_nodes_default
             assert cluster.replica().log.config.max_message_bytes == 9_000_000
 
 
-@simulated
 async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -387,14 +370,12 @@ async def test_a_restored_topic_that_becomes_compacted_keeps_its_tombstones() ->
             assert {record.key: record.value for record in records} == {b"a": None, b"k": b"81"}
 
 
-@simulated
 async def test_a_client_that_replaces_all_broker_settings_leaves_the_backup_on() -> None:
     async with backed_up_cluster() as cluster:
         change = KafkaConfigs(cluster.broker.admin, 1, {})._replacing_change((), CLUSTER)
         assert cluster.broker.image.cluster_config.keys() - set(change.unset) == {"remote.storage.url"}
 
 
-@simulated
 async def test_a_coordinator_that_has_lost_its_disk_needs_no_store_and_reuses_no_offset() -> None:
     async with backed_up_cluster(3) as cluster:
         await cluster.configure(

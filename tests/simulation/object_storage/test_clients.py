@@ -49,8 +49,9 @@ from tests.simulation.object_storage.backed_up import (
     BackedUpCluster,
     backed_up_cluster,
 )
-from tests.simulation.transactions.clients import simulated
 from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
 
 FIRST = TopicPartition(TOPIC, 0)
 ALL_BROKERS = admin_pb2.ConfigResource(type=admin_pb2.RESOURCE_TYPE_BROKER)
@@ -79,7 +80,6 @@ async def set_url(node: SecuredNode, url: str) -> Any:
     return (await node.call(kafka.IncrementalAlterConfigsRequest(resources=(resource,)))).responses[0]
 
 
-@simulated
 async def test_readers_name_a_missing_object_and_skip_nothing(caplog: pytest.LogCaptureFixture) -> None:
     async with with_remote_records() as (cluster, admin), Consumer(BOOTSTRAP) as consumer:
         key = cluster.objects()[0]
@@ -95,7 +95,6 @@ async def test_readers_name_a_missing_object_and_skip_nothing(caplog: pytest.Log
         assert [(await consumer.poll(LIMIT_S, 1))[0].offset for _ in range(40)] == list(range(40))
 
 
-@simulated
 async def test_pull_continues_after_a_long_outage() -> None:
     async with with_remote_records() as (cluster, admin):
 
@@ -117,7 +116,6 @@ async def test_pull_continues_after_a_long_outage() -> None:
         assert values == list(range(40))
 
 
-@simulated
 async def test_a_lookup_by_time_waits_for_a_slow_store() -> None:
     async with connected() as (cluster, admin):
         await cluster.create(TIERED, partitions=8)
@@ -129,7 +127,6 @@ async def test_a_lookup_by_time_waits_for_a_slow_store() -> None:
         assert [result.offset for result in offsets.values()] == [0] * 8
 
 
-@simulated
 async def test_a_group_behind_the_local_log_has_a_lag_in_seconds() -> None:
     async with with_remote_records() as (cluster, _):
         record = await find_next_record(cluster.replica(), 3)
@@ -137,7 +134,6 @@ async def test_a_group_behind_the_local_log_has_a_lag_in_seconds() -> None:
         assert record.timestamp_ms > 0
 
 
-@simulated
 async def test_restore_points_are_listed_and_verified_in_parts(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verification, "PART_S", 0)
     monkeypatch.setattr(chain_store, "WINDOW_CHUNKS", 2)
@@ -164,7 +160,6 @@ def test_a_printed_time_is_read_back_exactly() -> None:
 
 
 @pytest.mark.parametrize("own_url", ["", "s3://other"])
-@simulated
 async def test_the_wait_for_a_restore_shows_problems_and_ends(own_url: str, capsys: pytest.CaptureFixture[str]) -> None:
     async with with_remote_records() as (source, admin):
         await source.create(COMPACTED, "table")
@@ -183,7 +178,6 @@ async def test_the_wait_for_a_restore_shows_problems_and_ends(own_url: str, caps
         assert (status.downloading_partitions, status.depends_on_source) == (0, not own_url)
 
 
-@simulated
 async def test_a_backup_that_never_worked_is_overdue_and_its_details_need_a_right() -> None:
     async with secured_node() as node, Admin(BOOTSTRAP) as admin:
         survey = NodeSurvey(node.broker, node.node(1).disk, NodeCounters(), dict)
@@ -214,7 +208,6 @@ async def test_a_backup_that_never_worked_is_overdue_and_its_details_need_a_righ
             assert {URL in str(status), URL in logs, text != HIDDEN} == {acls is EVERYTHING}
 
 
-@simulated
 async def test_a_wrong_url_is_refused_without_its_credentials() -> None:
     with pytest.raises(OttlaError, match="without a user") as at_start:
         load(None, {"OTTLA_REMOTE_STORAGE_URL": WITH_PASSWORD}, ())

@@ -22,7 +22,9 @@ from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
 from tests.simulation.messages.delays import publish_with_retries, request
 from tests.simulation.object_storage.backed_up import LIMIT_S, BackedUpCluster, backed_up_cluster, restored
-from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.simulation.transactions.clients import RawProducer
+
+pytestmark = pytest.mark.virtual_time
 
 ALL_STEPS = pytest.mark.parametrize("step", range(len(STEPS)))
 
@@ -50,7 +52,6 @@ async def back_up_during(
 
 
 @pytest.mark.parametrize("step", range(1, len(STEPS)))
-@simulated
 async def test_a_transaction_that_commits_during_a_cut_is_aborted_with_its_offsets(step: int) -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -67,7 +68,6 @@ async def test_a_transaction_that_commits_during_a_cut_is_aborted_with_its_offse
             assert (await RawProducer(cluster, is_v2=True).init()).id.producer_id > producer.id.producer_id
 
 
-@simulated
 async def test_a_cut_waits_for_the_markers_of_a_committed_transaction(monkeypatch: pytest.MonkeyPatch) -> None:
     write_markers = MarkerWriter.handle_rpc
 
@@ -86,7 +86,6 @@ async def test_a_cut_waits_for_the_markers_of_a_committed_transaction(monkeypatc
 
 
 @pytest.mark.parametrize("fault", ["took more than", "changed its leader"])
-@simulated
 async def test_a_cut_fails_if_a_transaction_could_commit_meanwhile(fault: str) -> None:
     async def commit() -> None:
         if fault == "changed its leader":
@@ -104,7 +103,6 @@ async def test_a_cut_fails_if_a_transaction_could_commit_meanwhile(fault: str) -
 
 
 @ALL_STEPS
-@simulated
 async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> None:
     """Each move writes the record to its next place, and then notes in the last place that it has left."""
     retry_log, dead_letters = "g.t.retry-log", "g.dead-letters"
@@ -135,7 +133,6 @@ async def test_a_record_that_moves_during_a_cut_is_not_skipped(step: int) -> Non
 
 
 @ALL_STEPS
-@simulated
 async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int) -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -147,14 +144,12 @@ async def test_a_delayed_record_that_is_due_during_a_cut_is_delivered(step: int)
             assert set((await cluster.read()).values()) == {"delayed"}
 
 
-@simulated
 async def test_a_topic_that_is_being_created_does_not_prevent_a_restore_point() -> None:
     async with backed_up_cluster() as cluster:
         creation = q.CreateTopics(topics=(q.NewTopic(name=TOPIC, partitions=200),))
         await back_up_during(cluster, len(STEPS) - 2, lambda: cluster.change(creation))
 
 
-@simulated
 async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> None:
     async with backed_up_cluster(3) as cluster:
         await cluster.create({"min.insync.replicas": "3"})
@@ -169,7 +164,6 @@ async def test_a_transaction_without_markers_does_not_make_the_others_wait() -> 
             attempt.result()
 
 
-@simulated
 async def test_a_slow_cut_keeps_the_records_that_are_deleted_meanwhile(monkeypatch: pytest.MonkeyPatch) -> None:
     async def write_and_delete() -> None:
         await cluster.delete_before(await cluster.write("v") + 1)
@@ -182,7 +176,6 @@ async def test_a_slow_cut_keeps_the_records_that_are_deleted_meanwhile(monkeypat
         assert (await cluster.read(), await cluster.read("copy")) == ({}, {0: "v"})
 
 
-@simulated
 async def test_a_new_leader_without_enough_replicas_does_not_prevent_a_restore_point() -> None:
     async with backed_up_cluster(3) as source:
         await source.create({"min.insync.replicas": "3"})

@@ -24,7 +24,6 @@ from tests.simulation.object_storage.backed_up import (
     BackedUpCluster,
     backed_up_cluster,
 )
-from tests.simulation.transactions.clients import simulated
 from tests.support.seeds import seeds
 
 DAY_MS = 86_400_000
@@ -166,7 +165,7 @@ class Disasters:
 
 
 @pytest.mark.parametrize("seed", [*seeds(24), 1063, 1081, 2287])
-@simulated
+@pytest.mark.virtual_time
 async def test_a_backup_loses_nothing_that_a_disk_had_and_says_what_it_has_lost(seed: int) -> None:
     configs = (SMALL_SEGMENTS, TIERED, COMPACTED)[seed % 3]
     async with backed_up_cluster(3, seed=seed) as cluster:

@@ -23,8 +23,10 @@ from tests.simulation.object_storage.backed_up import (
     collect_garbage,
     numbered,
 )
-from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.simulation.transactions.clients import RawProducer
 from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
 
 UNCLEAN = {"min.insync.replicas": "1", "unclean.leader.election.enable": "true"}
 
@@ -39,7 +41,6 @@ async def until_freed(cluster: BackedUpCluster, offset: int) -> None:
 
 
 @pytest.mark.parametrize("kept", [0, 20])
-@simulated
 async def test_an_unclean_election_keeps_the_logs_although_the_store_is_lost(kept: int) -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), SMALL_SEGMENTS | UNCLEAN)
@@ -70,7 +71,6 @@ async def test_an_unclean_election_keeps_the_logs_although_the_store_is_lost(kep
         assert await cluster.read() == numbered(range(kept)) | {30: "new"}
 
 
-@simulated
 async def test_a_lookup_by_time_finds_the_records_that_an_unclean_leader_lacks() -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), UNCLEAN)
@@ -85,7 +85,6 @@ async def test_a_lookup_by_time_finds_the_records_that_an_unclean_leader_lacks()
         assert await cluster.offset_of(OffsetQuery.MAX_TIMESTAMP) == 1
 
 
-@simulated
 async def test_a_follower_with_old_metadata_lets_no_reader_skip_uploaded_records() -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), UNCLEAN)
@@ -120,7 +119,6 @@ async def lose_metadata(cluster: BackedUpCluster, known: int) -> None:
 
 
 @pytest.mark.parametrize(("replicas", "known"), [((1, 2, 3), 0), ((1, 2, 3), 10), ((1, 2), 0), ((1, 2), 10)])
-@simulated
 async def test_a_recovery_of_the_quorum_keeps_the_tiered_records(replicas: tuple[int, ...], known: int) -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, replicas, TIERED | {"min.insync.replicas": "1"})
@@ -135,7 +133,6 @@ async def test_a_recovery_of_the_quorum_keeps_the_tiered_records(replicas: tuple
 
 
 @pytest.mark.parametrize("goes_on", [False, True])
-@simulated
 async def test_only_tiered_topics_wait_for_the_store_after_a_recovery(goes_on: bool) -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2, 3), TIERED | {"min.insync.replicas": "1"})
@@ -155,7 +152,6 @@ async def test_only_tiered_topics_wait_for_the_store_after_a_recovery(goes_on: b
         assert await cluster.write("new") == (0 if goes_on else 100)
 
 
-@simulated
 async def test_objects_are_not_collected_while_their_partition_waits_for_its_search() -> None:
     async with backed_up_cluster(3) as cluster:
         await cluster.configure({"backup.retention.ms": "0"}, None)
@@ -171,7 +167,6 @@ async def test_objects_are_not_collected_while_their_partition_waits_for_its_sea
         assert (await cluster.read()).items() >= numbered(range(100)).items()
 
 
-@simulated
 async def test_a_search_does_not_adopt_the_upload_of_a_replaced_history() -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), TIERED | UNCLEAN | {"local.retention.bytes": "1000000"})
@@ -190,7 +185,6 @@ async def test_a_search_does_not_adopt_the_upload_of_a_replaced_history() -> Non
         assert await cluster.read() == {0: "new", 1: "next"}
 
 
-@simulated
 async def test_retention_does_not_pass_local_records_whose_adopted_object_is_damaged() -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), TIERED | {"min.insync.replicas": "1"})
@@ -213,7 +207,6 @@ async def test_retention_does_not_pass_local_records_whose_adopted_object_is_dam
 
 
 @pytest.mark.parametrize("commit", [False, True])
-@simulated
 async def test_a_transaction_that_ends_among_the_missing_records_stays_whole(commit: bool) -> None:
     async with backed_up_cluster(5) as cluster:
         await create_on(cluster, (1, 2), UNCLEAN)
@@ -236,7 +229,6 @@ async def test_a_transaction_that_ends_among_the_missing_records_stays_whole(com
         assert not cluster.replica().log.open_transactions
 
 
-@simulated
 async def test_a_recovery_of_the_quorum_brings_no_erased_value_back() -> None:
     async with backed_up_cluster(3) as cluster:
         await create_on(cluster, (1, 2), COMPACTED)

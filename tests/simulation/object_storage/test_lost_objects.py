@@ -24,7 +24,8 @@ from tests.simulation.object_storage.backed_up import (
     numbered,
     restored,
 )
-from tests.simulation.transactions.clients import simulated
+
+pytestmark = pytest.mark.virtual_time
 
 
 async def tier_a_part(cluster: BackedUpCluster, remote: int, end: int = 80) -> None:
@@ -38,7 +39,6 @@ async def tier_a_part(cluster: BackedUpCluster, remote: int, end: int = 80) -> N
 @pytest.mark.parametrize("remote", [0, 20])
 @pytest.mark.parametrize("only_a_bit", [False, True])
 @pytest.mark.parametrize("found_by", ["verify", "local retention", "scrub"])
-@simulated
 async def test_a_lost_object_is_uploaded_again_from_the_disk(remote: int, only_a_bit: bool, found_by: str) -> None:
     async with backed_up_cluster() as cluster:
         await tier_a_part(cluster, remote)
@@ -60,7 +60,6 @@ async def test_a_lost_object_is_uploaded_again_from_the_disk(remote: int, only_a
             assert await successor.read() == numbered(range(80))
 
 
-@simulated
 async def test_the_scrub_of_the_store_can_be_turned_off() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.configure({"log.scrub.interval.ms": "1000", "backup.scrub.enable": "false"}, None)
@@ -72,7 +71,6 @@ async def test_the_scrub_of_the_store_can_be_turned_off() -> None:
 
 
 @pytest.mark.parametrize("configs", [{}, COMPACTED], ids=["plain", "compacted"])
-@simulated
 async def test_an_upload_that_misses_its_predecessor_repairs_the_whole_backup(configs: dict[str, str]) -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create(configs)
@@ -93,7 +91,6 @@ async def test_an_upload_that_misses_its_predecessor_repairs_the_whole_backup(co
             assert (await successor.read()).items() >= records.items()
 
 
-@simulated
 async def test_a_loss_stays_until_it_is_accepted_and_does_not_keep_the_disk_full() -> None:
     async with backed_up_cluster(3) as cluster, Admin(bootstrap := connect_clients(cluster)) as admin:
         await cluster.create(TIERED | {"local.retention.bytes": "1000000"})
@@ -129,7 +126,6 @@ async def test_a_loss_stays_until_it_is_accepted_and_does_not_keep_the_disk_full
             assert await successor.read() == rest
 
 
-@simulated
 async def test_a_loss_ends_when_its_objects_are_back_however_many_there_are() -> None:
     async with backed_up_cluster() as cluster:
         await tier_a_part(cluster, 500, 500)
@@ -144,7 +140,6 @@ async def test_a_loss_ends_when_its_objects_are_back_however_many_there_are() ->
         assert await cluster.read() == numbered(range(500))
 
 
-@simulated
 async def test_a_repair_that_does_not_arrive_intact_replaces_nothing() -> None:
     async with backed_up_cluster() as cluster:
         await tier_a_part(cluster, 0)
@@ -157,7 +152,6 @@ async def test_a_repair_that_does_not_arrive_intact_replaces_nothing() -> None:
 
 
 @pytest.mark.parametrize("remote", [0, 20])
-@simulated
 async def test_a_new_store_gets_the_local_records_after_the_loss_of_the_old_one(remote: int) -> None:
     async with backed_up_cluster() as cluster:
         await tier_a_part(cluster, remote)
@@ -173,7 +167,6 @@ async def test_a_new_store_gets_the_local_records_after_the_loss_of_the_old_one(
 
 
 @pytest.mark.parametrize("old_store", ["moved", "replicated in part"])
-@simulated
 async def test_a_store_works_under_a_new_url(old_store: str) -> None:
     async with backed_up_cluster() as cluster:
         await tier_a_part(cluster, 60)
@@ -195,7 +188,6 @@ async def test_a_store_works_under_a_new_url(old_store: str) -> None:
         assert not await cluster.verify(await cluster.back_up(), "gs://new")
 
 
-@simulated
 async def test_a_deleted_topic_is_restored_from_the_previous_store() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -214,7 +206,6 @@ async def test_a_deleted_topic_is_restored_from_the_previous_store() -> None:
 
 @pytest.mark.parametrize("url", [URL, ""], ids=["copy", "download"])
 @pytest.mark.parametrize("index", [0, 2, -1])
-@simulated
 async def test_a_restore_waits_at_a_lost_object_until_the_operator_accepts_the_loss(url: str, index: int) -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -228,7 +219,6 @@ async def test_a_restore_waits_at_a_lost_object_until_the_operator_accepts_the_l
             assert await cluster.read() == numbered(range(lost.start)) | numbered(range(lost.stop, 82))
 
 
-@simulated
 async def test_a_restore_continues_after_its_source_has_vanished_half_way() -> None:
     async with backed_up_cluster() as source:
         await source.create({})
@@ -246,7 +236,6 @@ async def test_a_restore_continues_after_its_source_has_vanished_half_way() -> N
             assert (await cluster.read()).items() >= numbered(range(lost.start)).items()
 
 
-@simulated
 async def test_a_bug_fails_only_its_job(monkeypatch: pytest.MonkeyPatch) -> None:
     async with backed_up_cluster() as cluster:
         with monkeypatch.context() as patched:

@@ -21,12 +21,13 @@ from tests.simulation.object_storage.backed_up import (
     numbered,
     restored,
 )
-from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.simulation.transactions.clients import RawProducer
+
+pytestmark = pytest.mark.virtual_time
 
 DAY_MS = 86_400_000
 
 
-@simulated
 async def test_a_clock_that_was_ahead_neither_deletes_nor_hides_restore_points() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({"retention.ms": "-1"})
@@ -46,7 +47,6 @@ async def test_a_clock_that_was_ahead_neither_deletes_nor_hides_restore_points()
 
 
 @pytest.mark.parametrize("history", ["one old record", "set while running"])
-@simulated
 async def test_a_clock_that_was_behind_expires_no_remote_record(history: str) -> None:
     def set_clocks(off_ms: int) -> None:
         for node in cluster.nodes:
@@ -79,7 +79,6 @@ async def test_a_clock_that_was_behind_expires_no_remote_record(history: str) ->
 
 
 @pytest.mark.parametrize("partial", [False, True])
-@simulated
 async def test_an_offline_partition_makes_restore_points_partial(partial: bool) -> None:
     async with backed_up_cluster(3) as source:
         await source.change(q.CreateTopics(topics=(q.NewTopic(name=TOPIC, assignments=((3,),)),)))
@@ -107,7 +106,6 @@ async def test_an_offline_partition_makes_restore_points_partial(partial: bool) 
             assert (len(await cluster.read("other")), await cluster.offset()) == ((1, 10) if partial else (0, 4))
 
 
-@simulated
 async def test_a_stuck_transaction_makes_restore_points_partial_until_it_ends() -> None:
     async with backed_up_cluster(3) as cluster:
         await cluster.create({"min.insync.replicas": "3"})
@@ -123,7 +121,6 @@ async def test_a_stuck_transaction_makes_restore_points_partial_until_it_ends() 
         assert not await cluster.problems()
 
 
-@simulated
 async def test_records_behind_an_open_transaction_are_uploaded_once() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -145,7 +142,6 @@ async def test_records_behind_an_open_transaction_are_uploaded_once() -> None:
 
 
 @pytest.mark.parametrize("where", ["restored", "tiered"])
-@simulated
 async def test_an_erased_value_does_not_return(where: str) -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create(COMPACTED)
@@ -165,7 +161,6 @@ async def test_an_erased_value_does_not_return(where: str) -> None:
         assert not await cluster.verify(earlier)
 
 
-@simulated
 async def test_the_operator_chooses_between_the_topics_that_had_a_name() -> None:
     async with backed_up_cluster() as cluster, Admin(connect_clients(cluster)) as admin:
         for count in (20, 4, 2):
@@ -189,7 +184,6 @@ async def test_the_operator_chooses_between_the_topics_that_had_a_name() -> None
         )
 
 
-@simulated
 async def test_a_restore_warns_if_records_lose_their_protection() -> None:
     async with backed_up_cluster(authorizer_class_name="StandardAuthorizer", super_users="User:ANONYMOUS") as source:
         await source.create({})
@@ -204,7 +198,6 @@ async def test_a_restore_warns_if_records_lose_their_protection() -> None:
             assert "has no authorizer" in "".join((await cluster.restore()).notes)
 
 
-@simulated
 async def test_a_store_inside_a_data_directory_is_refused() -> None:
     async with backed_up_cluster(url="", log_dir="/data/node1") as cluster:
         with pytest.raises(InvalidConfigError, match="inside the data directory"):
@@ -213,7 +206,6 @@ async def test_a_store_inside_a_data_directory_is_refused() -> None:
 
 
 @pytest.mark.parametrize("is_newest", [False, True])
-@simulated
 async def test_a_restore_of_a_topic_does_not_pass_over_a_damaged_restore_point(is_newest: bool) -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})
@@ -229,7 +221,6 @@ async def test_a_restore_of_a_topic_does_not_pass_over_a_damaged_restore_point(i
 
 
 @pytest.mark.parametrize("found_by", ["list", "create"])
-@simulated
 async def test_the_status_fails_once_a_node_has_missed_the_backup(found_by: str) -> None:
     async with backed_up_cluster() as cluster:
         await cluster.back_up()
@@ -246,7 +237,6 @@ async def test_the_status_fails_once_a_node_has_missed_the_backup(found_by: str)
         await cluster.until_healthy()
 
 
-@simulated
 async def test_a_topic_that_is_restored_within_its_store_is_read_back() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create({})

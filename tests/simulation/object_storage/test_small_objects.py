@@ -16,7 +16,6 @@ from ottla.records.batch import assign
 from ottla.records.record import BatchBuilder
 from tests.simulation.brokers import TOPIC
 from tests.simulation.object_storage.backed_up import URL, BackedUpCluster, backed_up_cluster, restored
-from tests.simulation.transactions.clients import simulated
 from tests.support.callers import ANYBODY
 
 WEEK, YEAR = 7 * 288, 365 * 288
@@ -49,7 +48,7 @@ async def seconds(work: Awaitable[object]) -> float:
     return asyncio.get_running_loop().time() - began_s
 
 
-@simulated
+@pytest.mark.virtual_time
 async def test_small_objects_are_read_verified_and_restored_many_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     """The times are virtual, with 30 ms for a request on average."""
     monkeypatch.setattr(object_format, "FAN_OUT", 16)

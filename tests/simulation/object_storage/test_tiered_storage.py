@@ -27,8 +27,10 @@ from tests.simulation.object_storage.backed_up import (
     backed_up_cluster,
     numbered,
 )
-from tests.simulation.transactions.clients import RawProducer, simulated
+from tests.simulation.transactions.clients import RawProducer
 from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
 
 SEVERAL_CHECKS_S = 4.0
 """Virtual time in which retention and uploads would have happened."""
@@ -44,7 +46,6 @@ async def until_obstacle(cluster: BackedUpCluster, text: str) -> None:
     await until(lambda: text in cluster.leader(TOPIC).object_storage.obstacle(cluster.replica()), LIMIT_S, text)
 
 
-@simulated
 async def test_both_start_offsets_survive_a_restart() -> None:
     """KAFKA-15351."""
     async with backed_up_cluster() as cluster:
@@ -56,7 +57,6 @@ async def test_both_start_offsets_survive_a_restart() -> None:
         assert await cluster.read() == numbered(range(7, 200))
 
 
-@simulated
 async def test_a_replaced_node_needs_no_store_and_serves_all_as_the_leader() -> None:
     """KAFKA-15695, KAFKA-16105, automq#3177."""
     async with backed_up_cluster(3) as cluster:
@@ -74,7 +74,6 @@ async def test_a_replaced_node_needs_no_store_and_serves_all_as_the_leader() -> 
         assert await cluster.read() == numbered(range(80))
 
 
-@simulated
 async def test_deleted_records_stay_deleted_after_a_failover_and_later_uploads() -> None:
     """KAFKA-15352, KAFKA-16073, redpanda#27952."""
     async with backed_up_cluster(3) as cluster:
@@ -92,7 +91,6 @@ async def test_deleted_records_stay_deleted_after_a_failover_and_later_uploads()
             await cluster.fetch_once(74)
 
 
-@simulated
 async def test_an_upload_that_was_not_committed_is_repeated_and_does_not_stop_retention() -> None:
     """KAFKA-16511, redpanda#8959, redpanda#9597."""
     async with backed_up_cluster(3) as cluster:
@@ -111,7 +109,6 @@ async def test_an_upload_that_was_not_committed_is_repeated_and_does_not_stop_re
         await until(lambda: cluster.replica().start_offset == 60, LIMIT_S, "retention")
 
 
-@simulated
 async def test_retention_by_size_counts_each_record_once() -> None:
     """KAFKA-17062."""
     async with backed_up_cluster() as cluster:
@@ -125,7 +122,6 @@ async def test_retention_by_size_counts_each_record_once() -> None:
         assert 0 <= cluster.replica().remote.size_bytes - size_bytes // 2 < 200
 
 
-@simulated
 async def test_retention_by_time_deletes_only_old_remote_records() -> None:
     async with backed_up_cluster() as cluster:
         await tier(cluster, 20)
@@ -137,7 +133,6 @@ async def test_retention_by_time_deletes_only_old_remote_records() -> None:
         assert await cluster.read() == numbered(range(20, 40))
 
 
-@simulated
 async def test_an_idle_partition_is_uploaded_and_freed_by_age() -> None:
     """KAFKA-15272."""
     async with backed_up_cluster() as cluster:
@@ -147,7 +142,6 @@ async def test_an_idle_partition_is_uploaded_and_freed_by_age() -> None:
         assert await cluster.read() == numbered(range(2))
 
 
-@simulated
 async def test_uploads_continue_after_retention_has_overtaken_them() -> None:
     """redpanda#8945, redpanda#26052. The total retention does not wait for the store."""
     async with backed_up_cluster() as cluster:
@@ -163,7 +157,6 @@ async def test_uploads_continue_after_retention_has_overtaken_them() -> None:
         assert await cluster.read() == numbered(range(40, 60))
 
 
-@simulated
 async def test_an_outage_frees_no_disk_and_is_retriable() -> None:
     async with backed_up_cluster() as cluster:
         await tier(cluster, 20)
@@ -184,7 +177,6 @@ async def test_an_outage_frees_no_disk_and_is_retriable() -> None:
         assert not await cluster.broker.object_storage.problems()
 
 
-@simulated
 async def test_remote_records_stay_readable_when_tiering_is_turned_off_and_keep_their_store() -> None:
     """redpanda#14479."""
     async with backed_up_cluster() as cluster:
@@ -204,7 +196,6 @@ async def test_remote_records_stay_readable_when_tiering_is_turned_off_and_keep_
         assert await cluster.read() == numbered(range(20, 40))
 
 
-@simulated
 async def test_all_records_move_to_a_new_store() -> None:
     async with backed_up_cluster() as cluster:
         await tier(cluster)
@@ -222,7 +213,6 @@ async def test_all_records_move_to_a_new_store() -> None:
 
 @pytest.mark.parametrize("index", [0, 3, -1])
 @pytest.mark.parametrize("fault", ["missing", "truncated", "record", "first byte"])
-@simulated
 async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, index: int) -> None:
     """KafScale/platform#112."""
     async with backed_up_cluster() as cluster:
@@ -249,7 +239,6 @@ async def test_a_bad_object_is_named_and_all_others_stay_readable(fault: str, in
         assert [key in problem for problem in await cluster.verify(point)] == [True] * bool(errors)
 
 
-@simulated
 async def test_a_damaged_log_is_not_uploaded() -> None:
     """KAFKA-15401."""
     async with backed_up_cluster() as cluster:
@@ -264,7 +253,6 @@ async def test_a_damaged_log_is_not_uploaded() -> None:
         assert not cluster.objects()
 
 
-@simulated
 async def test_a_fetch_serves_what_is_ready_within_its_limit_and_that_of_the_cache() -> None:
     """KAFKA-14915, KAFKA-19462, KAFKA-19795, KAFKA-19763."""
     async with backed_up_cluster() as cluster:
@@ -287,7 +275,6 @@ async def test_a_fetch_serves_what_is_ready_within_its_limit_and_that_of_the_cac
         assert cluster.stores.requests["get"] <= 3 * 40
 
 
-@simulated
 async def test_a_slow_store_delays_neither_produce_nor_local_reads() -> None:
     """KAFKA-15859."""
     async with backed_up_cluster() as cluster, asyncio.TaskGroup() as tasks:
@@ -303,7 +290,6 @@ async def test_a_slow_store_delays_neither_produce_nor_local_reads() -> None:
         assert isinstance((await lookups[0]).error, ObjectStoreError)
 
 
-@simulated
 async def test_a_subscription_continues_from_remote_to_local_records() -> None:
     async with backed_up_cluster() as cluster, asyncio.timeout(LIMIT_S):
         await tier(cluster, 40)
@@ -318,7 +304,6 @@ async def test_a_subscription_continues_from_remote_to_local_records() -> None:
                 offset = update.following.offset
 
 
-@simulated
 async def test_a_chunk_knows_the_aborted_transactions_that_end_in_later_objects() -> None:
     """KAFKA-16780."""
     async with backed_up_cluster() as cluster:
@@ -342,7 +327,6 @@ async def test_a_chunk_knows_the_aborted_transactions_that_end_in_later_objects(
         assert fetched.aborted == [(producer.id.producer_id, 0, 41)]
 
 
-@simulated
 async def test_lookups_by_time_cover_both_tiers() -> None:
     """KAFKA-17552."""
     async with backed_up_cluster() as cluster:
@@ -364,7 +348,6 @@ async def test_lookups_by_time_cover_both_tiers() -> None:
 
 @pytest.mark.parametrize("configs", [SMALL_SEGMENTS, TIERED, COMPACTED], ids=["local", "tiered", "compacted"])
 @pytest.mark.parametrize("uncommitted", [0, 50])
-@simulated
 async def test_an_unclean_leader_uses_no_uploaded_offset_again(configs: dict[str, str], uncommitted: int) -> None:
     async with backed_up_cluster(5) as cluster:
         await cluster.create(configs | {"unclean.leader.election.enable": "true"})
@@ -397,7 +380,6 @@ async def test_an_unclean_leader_uses_no_uploaded_offset_again(configs: dict[str
         ]
 
 
-@simulated
 async def test_nothing_is_freed_while_a_node_sees_another_folder() -> None:
     async with backed_up_cluster(3, url="file:///backup") as cluster:
         await cluster.create(TIERED)
@@ -416,7 +398,6 @@ async def test_nothing_is_freed_while_a_node_sees_another_folder() -> None:
         await cluster.until_remote(20)
 
 
-@simulated
 async def test_invalid_settings_are_refused_with_the_reason() -> None:
     async with backed_up_cluster(url="") as cluster:
         with pytest.raises(InvalidConfigError, match="needs an object store"):
@@ -438,7 +419,6 @@ async def test_invalid_settings_are_refused_with_the_reason() -> None:
                 await cluster.create(TIERED | configs, topic)
 
 
-@simulated
 async def test_idle_partitions_cause_no_requests() -> None:
     async def requests(partitions: int) -> Counter[str]:
         async with backed_up_cluster() as cluster:
@@ -455,7 +435,6 @@ async def test_idle_partitions_cause_no_requests() -> None:
     assert await requests(30) == await requests(1)
 
 
-@simulated
 async def test_a_group_before_the_last_remote_marker_has_no_lag() -> None:
     async with backed_up_cluster() as cluster:
         await cluster.create(TIERED)
@@ -467,7 +446,6 @@ async def test_a_group_before_the_last_remote_marker_has_no_lag() -> None:
         assert [(await find_next_record(cluster.replica(), offset)).offset for offset in (0, 1)] == [0, 4]
 
 
-@simulated
 async def test_full_disks_free_themselves_although_a_transaction_is_open() -> None:
     """Only records before the transaction are uploaded, so its abort must be written to the reserve."""
     async with backed_up_cluster(nodes=3) as cluster:

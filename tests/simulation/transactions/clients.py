@@ -1,9 +1,8 @@
 """A simulated cluster, and a transactional producer that calls its services one request at a time."""
 
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
-from functools import wraps
 from typing import Any, TypeVar
 
 from ottla.cluster.event_loop.retry import retry_with_backoff
@@ -13,7 +12,6 @@ from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, Is
 from ottla.cluster.services.groups import UNSTABLE_OFFSET, TransactionalCommit
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
@@ -29,11 +27,6 @@ from tests.support.callers import ANYBODY
 T = TypeVar("T")
 LIMIT_S = 30.0
 PARTITIONS = 3
-
-
-def simulated(test: Callable[..., Coroutine[Any, Any, None]]) -> Callable[..., None]:
-    """Run a test in virtual time."""
-    return wraps(test)(lambda **arguments: simulate(test(**arguments)))
 
 
 async def retried(request: Callable[[], Awaitable[T]]) -> T:

@@ -25,11 +25,12 @@ from tests.simulation.transactions.clients import (
     PARTITIONS,
     RawProducer,
     TransactionCluster,
-    simulated,
     transaction_cluster,
 )
 from tests.support.callers import ANYBODY
 from tests.support.seeds import seeds
+
+pytestmark = pytest.mark.virtual_time
 
 
 def request_of(name: str, **fields: Any) -> pb.PublishAtomicRequest:
@@ -51,7 +52,6 @@ async def publish(
 
 
 @pytest.mark.parametrize("seed", seeds(20))
-@simulated
 async def test_a_request_that_is_interrupted_by_a_crash_is_committed_once_or_not_at_all(seed: int) -> None:
     async with transaction_cluster(seed) as cluster:
         rng, channels, loop = cluster.stream("test"), SimChannels(cluster), asyncio.get_running_loop()
@@ -84,7 +84,6 @@ async def test_a_request_that_is_interrupted_by_a_crash_is_committed_once_or_not
         assert sorted(values) == sorted([*confirmed.union(values)] * PARTITIONS)
 
 
-@simulated
 async def test_a_refusal_by_one_partition_aborts_all_and_a_corrected_request_is_written() -> None:
     async with transaction_cluster() as cluster:
         compacted = NewTopic(name="keyed", partitions=1, configs={"cleanup.policy": "compact"})
@@ -100,7 +99,6 @@ async def test_a_refusal_by_one_partition_aborts_all_and_a_corrected_request_is_
         assert await cluster.final_values() == ["a"] * PARTITIONS
 
 
-@simulated
 async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_partitions() -> None:
     async with transaction_cluster() as cluster:
         publishes = [
@@ -116,7 +114,6 @@ async def test_a_retry_gets_the_first_offsets_after_a_failover_and_with_more_par
             await publish(cluster, request_of("a"))
 
 
-@simulated
 async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(coordinator, "OWNER_BYTES_MAX", 2100)
     monkeypatch.setattr(coordinator, "KEPT_MS", 25_000)
@@ -135,7 +132,6 @@ async def test_each_principal_has_its_own_ids_and_limit(monkeypatch: pytest.Monk
         assert len([*cluster.leader(TOPIC).partitions.serve(TOPIC, 0).log.active_producers()]) <= 2
 
 
-@simulated
 async def test_wrong_requests_write_nothing() -> None:
     async with transaction_cluster(initial_metadata_level=2) as cluster:
         for request, message in (
@@ -149,7 +145,6 @@ async def test_wrong_requests_write_nothing() -> None:
         assert cluster.fetch(0).high_watermark == 0
 
 
-@simulated
 async def test_a_cancelled_call_leaves_no_transaction_open() -> None:
     async with transaction_cluster() as cluster:
         await publish(cluster, request_of("first"))
@@ -160,7 +155,6 @@ async def test_a_cancelled_call_leaves_no_transaction_open() -> None:
         await until(lambda: not machine.open, 2, "the end of all transactions")
 
 
-@simulated
 async def test_a_partition_without_enough_replicas_does_not_hold_up_the_others() -> None:
     async with transaction_cluster() as cluster:
         strict = NewTopic(name="strict", partitions=1, replication_factor=3, configs={"min.insync.replicas": "3"})
@@ -178,7 +172,6 @@ async def test_a_partition_without_enough_replicas_does_not_hold_up_the_others()
         assert await publish(cluster, committed) == positions
 
 
-@simulated
 async def test_a_retry_is_confirmed_after_its_topic_was_deleted() -> None:
     async with transaction_cluster() as cluster:
         positions = await publish(cluster, request_of("a"))
@@ -189,7 +182,6 @@ async def test_a_retry_is_confirmed_after_its_topic_was_deleted() -> None:
 
 
 @pytest.mark.parametrize("epoch", [2, 2**15 - 1])
-@simulated
 async def test_a_forged_batch_with_the_publishers_id_neither_replaces_nor_blocks_a_record(epoch: int) -> None:
     async with transaction_cluster() as cluster:
         await publish(cluster, request_of("a"))

@@ -19,8 +19,10 @@ from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
 from ottla.lab.sim_cluster import until
 from ottla.records.stream import decode_batches
 from tests.simulation.brokers import TOPIC, create_topic
-from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, RawProducer, simulated, transaction_cluster
+from tests.simulation.transactions.clients import LIMIT_S, PARTITIONS, RawProducer, transaction_cluster
 from tests.support.callers import ANYBODY
+
+pytestmark = pytest.mark.virtual_time
 
 both_protocols = pytest.mark.parametrize("is_v2", [False, True], ids=["classic", "kip-890"])
 write_markers = MarkerWriter.handle_rpc
@@ -60,7 +62,6 @@ async def code_of(request: Awaitable[object]) -> ErrorCode:
 
 @both_protocols
 @pytest.mark.parametrize("new_leader", [False, True])
-@simulated
 async def test_x1_a_late_marker_does_not_end_the_next_transaction(
     is_v2: bool, new_leader: bool, markers: MarkerProxy
 ) -> None:
@@ -81,7 +82,6 @@ async def test_x1_a_late_marker_does_not_end_the_next_transaction(
 
 @both_protocols
 @pytest.mark.parametrize("times_out", [False, True])
-@simulated
 async def test_x2_a_batch_that_is_overtaken_by_the_abort_opens_nothing(
     is_v2: bool, times_out: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -104,7 +104,6 @@ async def test_x2_a_batch_that_is_overtaken_by_the_abort_opens_nothing(
 
 
 @both_protocols
-@simulated
 async def test_x3_the_next_transaction_waits_for_slow_markers(is_v2: bool, markers: MarkerProxy) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, is_v2).init()
@@ -118,7 +117,6 @@ async def test_x3_the_next_transaction_waits_for_slow_markers(is_v2: bool, marke
 
 @both_protocols
 @pytest.mark.parametrize("fault", ["lost answers", "kill", "lease"])
-@simulated
 async def test_x5_x6_a_prepared_transaction_is_completed(is_v2: bool, fault: str, markers: MarkerProxy) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, is_v2).init()
@@ -140,7 +138,6 @@ async def test_x5_x6_a_prepared_transaction_is_completed(is_v2: bool, fault: str
 
 
 @both_protocols
-@simulated
 async def test_x7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v2: bool) -> None:
     async with transaction_cluster() as cluster:
         producer, outcomes = RawProducer(cluster, is_v2), {}
@@ -154,7 +151,6 @@ async def test_x7_a_commit_that_races_the_timeout_reports_what_has_happened(is_v
         assert await cluster.final_values() == [value for value, code in outcomes.items() if not code]
 
 
-@simulated
 async def test_x8_a_repeated_init_gets_the_same_epoch_from_the_next_coordinator() -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, False).init()
@@ -164,7 +160,6 @@ async def test_x8_a_repeated_init_gets_the_same_epoch_from_the_next_coordinator(
 
 
 @both_protocols
-@simulated
 async def test_a_new_producer_aborts_and_fences_the_old_one(is_v2: bool) -> None:
     async with transaction_cluster() as cluster:
         zombie = await RawProducer(cluster, is_v2).init()
@@ -179,7 +174,6 @@ async def test_a_new_producer_aborts_and_fences_the_old_one(is_v2: bool) -> None
 
 @both_protocols
 @pytest.mark.parametrize("fails_over", [False, True])
-@simulated
 async def test_x9_the_last_committed_offset_in_the_log_counts(is_v2: bool, fails_over: bool) -> None:
     async def offset() -> int | None:
         if fails_over:
@@ -212,7 +206,6 @@ async def test_x9_the_last_committed_offset_in_the_log_counts(is_v2: bool, fails
         assert await offset() == 6
 
 
-@simulated
 async def test_x11_x13_each_isolation_gets_its_records_and_reaches_its_end() -> None:
     async with transaction_cluster() as cluster:
         outer, inner = [await RawProducer(cluster, True, name).init() for name in "ab"]
@@ -235,7 +228,6 @@ async def test_x11_x13_each_isolation_gets_its_records_and_reaches_its_end() -> 
 
 
 @pytest.mark.parametrize("deleted", ["group", "topic", "recreated topic"])
-@simulated
 async def test_x12_a_deletion_inside_a_transaction_does_not_keep_it_open(deleted: str) -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, True).init()
@@ -253,7 +245,6 @@ async def test_x12_a_deletion_inside_a_transaction_does_not_keep_it_open(deleted
         assert await cluster.offset() == -1
 
 
-@simulated
 async def test_a_timeout_survives_the_coordinator() -> None:
     async with transaction_cluster() as cluster:
         producer = await RawProducer(cluster, True).init(timeout_ms=5000)
@@ -262,7 +253,6 @@ async def test_a_timeout_survives_the_coordinator() -> None:
         assert await cluster.final_values() == []
 
 
-@simulated
 async def test_transactions_begin_with_their_metadata_level() -> None:
     async with transaction_cluster(initial_metadata_level=2) as cluster:
         producer = RawProducer(cluster, True)

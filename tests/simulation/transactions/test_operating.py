@@ -30,7 +30,9 @@ from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import until
 from tests.cluster.security.authorization.secured import BOOTSTRAP, EVERYTHING, allow, secured_node
 from tests.simulation.brokers import TOPIC
-from tests.simulation.transactions.clients import RawProducer, TransactionCluster, simulated, transaction_cluster
+from tests.simulation.transactions.clients import RawProducer, TransactionCluster, transaction_cluster
+
+pytestmark = pytest.mark.virtual_time
 
 both_protocols = pytest.mark.parametrize("is_v2", [False, True], ids=["classic", "kip-890"])
 
@@ -77,7 +79,6 @@ async def explain(cluster: TransactionCluster, admin: Admin) -> str:
 
 
 @both_protocols
-@simulated
 async def test_an_abort_ends_all_partitions_fences_the_producer_and_is_audited(is_v2: bool) -> None:
     async with operated(is_v2=is_v2) as (cluster, admin, producer):
         events: list[AuditEvent] = []
@@ -102,7 +103,6 @@ async def test_an_abort_ends_all_partitions_fences_the_producer_and_is_audited(i
 
 
 @both_protocols
-@simulated
 async def test_neither_a_decided_nor_a_later_transaction_is_aborted(
     is_v2: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -122,7 +122,6 @@ async def test_neither_a_decided_nor_a_later_transaction_is_aborted(
         assert await cluster.final_values() == ["a", "b"]
 
 
-@simulated
 async def test_a_hanging_transaction_is_found_named_and_aborted() -> None:
     async with operated() as (cluster, admin, producer):
         await leave_hanging(producer)
@@ -137,7 +136,6 @@ async def test_a_hanging_transaction_is_found_named_and_aborted() -> None:
         assert await cluster.final_values() == ["in another partition"]
 
 
-@simulated
 async def test_a_transaction_that_ends_during_the_check_does_not_hang(monkeypatch: pytest.MonkeyPatch) -> None:
     async with operated() as (cluster, admin, producer):
 
@@ -150,7 +148,6 @@ async def test_a_transaction_that_ends_during_the_check_does_not_hang(monkeypatc
         assert await admin.hanging_transactions() == []
 
 
-@simulated
 async def test_a_hanging_transaction_that_its_producer_continues_is_not_aborted(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -162,7 +159,6 @@ async def test_a_hanging_transaction_that_its_producer_continues_is_not_aborted(
 
 
 @pytest.mark.parametrize("fault", ["unreachable", "loading"])
-@simulated
 async def test_nothing_hangs_while_a_coordinator_cannot_answer(fault: str, monkeypatch: pytest.MonkeyPatch) -> None:
     async with operated() as (cluster, admin, producer):
         await producer.send("a")
@@ -177,7 +173,6 @@ async def test_nothing_hangs_while_a_coordinator_cannot_answer(fault: str, monke
         assert "wait for a transaction of producer" in await explain(cluster, admin)
 
 
-@simulated
 async def test_a_denied_transactional_id_is_neither_shown_nor_hanging() -> None:
     async with secured_node() as node, Admin(BOOTSTRAP) as admin:
         all_rights = [*EVERYTHING, allow(Operation.ALL, ResourceKind.TRANSACTIONAL_ID, "secret")]
@@ -199,7 +194,6 @@ async def test_a_denied_transactional_id_is_neither_shown_nor_hanging() -> None:
                 assert len(await admin.transactions()) == bool(name)
 
 
-@simulated
 async def test_a_group_is_stuck_only_before_a_committed_record() -> None:
     async with operated() as (cluster, admin, producer):
 
@@ -239,7 +233,6 @@ async def test_a_group_is_stuck_only_before_a_committed_record() -> None:
             assert "next offsets are part of transaction p" in await explain(cluster, admin)
 
 
-@simulated
 async def test_the_console_labels_aborted_and_pending_records() -> None:
     async with operated() as (cluster, admin, producer):
         other = await RawProducer(cluster, False, "other").init()
@@ -258,7 +251,6 @@ async def test_the_console_labels_aborted_and_pending_records() -> None:
         ]
 
 
-@simulated
 async def test_metrics_count_outcomes_and_show_open_and_hanging_transactions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(asyncio, "to_thread", lambda function: asyncio.sleep(0, function()))
 

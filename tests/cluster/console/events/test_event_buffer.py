@@ -19,7 +19,7 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
 from ottla.kraft.metadata.records import PartitionChange, PartitionRecord, Topic
 from ottla.kraft.metadata_cache import AppliedEntry, MetadataCache
 from tests.cluster.security.authorization.secured import allow
-from tests.cluster.security.authorization.test_standard_authorizer import image_of, loaded
+from tests.support.authorizers import image_of, loaded
 
 TOPIC_ID = UUID(int=1)
 

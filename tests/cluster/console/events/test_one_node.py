@@ -1,29 +1,20 @@
 """A real node inside the test's process: the lab's guards, the metadata log's texts, and the log of slow requests."""
 
-import asyncio
 import json
-import random
-from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, NamedTuple, cast
+from typing import Any
 
 import pytest
 from aiokafka import AIOKafkaProducer
 
-from ottla.chaos.targets.impairments import ImpairedDisk, Impairment, Impairments
-from ottla.client.admin import Admin
+from ottla.chaos.targets.impairments import Impairment
 from ottla.client.producer import Producer
 from ottla.cluster.console.lab.own_faults import LabCommand, LabFault
-from ottla.cluster.node.node import Node
-from ottla.cluster.node.platform import HostPlatform, MountedDisk
 from ottla.cluster.services import slow_requests
-from ottla.cluster.settings.node_config import load
 from ottla.kraft.metadata.errors import PolicyViolationError
-from ottla.local.ports import free_base_port
 from ottla.v1 import admin_pb2 as pb
-from tests.cluster.console.served_site import SiteClients
+from tests.support.console_node import one_node
 from tests.support.timeouts import LIMIT_S
 
 SYNC_S = 0.2
@@ -35,51 +26,6 @@ ACTIONS = [
     ("DELETE", "/lab/plans/1/ticket", {}),
     ("POST", "/lab/load", {"duration_s": 1}),
 ]
-
-
-class SlowDiskPlatform(HostPlatform):
-    def __init__(self) -> None:
-        super().__init__()
-        self.impairments = Impairments(random.Random())
-
-    def mount(self, log_dir: str) -> MountedDisk:
-        return cast("MountedDisk", ImpairedDisk(super().mount(log_dir), 1, self.impairments))
-
-
-class OneNode(NamedTuple):
-    node: Node
-    platform: SlowDiskPlatform
-    site: SiteClients
-    admin: Admin
-    addresses: dict[str, str]
-
-    async def ask_api(self, method: str, path: str, body: object = None) -> tuple[int, Any]:
-        data = b"" if body is None else json.dumps(body).encode()
-        response = await self.site.call(f"/api/v1{path}", {"Content-Type": "application/json"}, method, data)
-        return response.status, json.loads(response.body)
-
-
-@asynccontextmanager
-async def one_node(folder: Path, *settings: str) -> AsyncIterator[OneNode]:
-    listeners = ",".join(f"{name}://127.0.0.1:0" for name in ("GRPC", "HTTP", "KAFKA"))
-    peer = f"PEER://127.0.0.1:{free_base_port(1, random.Random()) + 1}"
-    platform = SlowDiskPlatform()
-    node = Node(load(None, {}, [f"log.dir={folder}", f"listeners={listeners},{peer}", *settings]), platform)
-    async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        tasks.create_task(node.run_node())
-        await node.serving.wait()
-        assert node.broker is not None
-        found = node.broker.image.brokers[1].listeners
-        addresses, site = (
-            {name: f"{host}:{port}" for name, (host, port) in found.items()},
-            SiteClients(found["HTTP"].port),
-        )
-        try:
-            async with Admin(addresses["GRPC"]) as admin:
-                yield OneNode(node, platform, site, admin, addresses)
-        finally:
-            site.close_clients()
-        node.stop()
 
 
 async def test_without_lab_enable_the_page_is_absent_and_users_and_peers_are_refused(tmp_path: Path) -> None:

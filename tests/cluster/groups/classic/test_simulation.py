@@ -4,23 +4,12 @@ from collections import Counter
 
 import pytest
 
-from tests.cluster.groups.classic.simulation import Simulation
+from tests.support.classic_group_simulation import simulate
 from tests.support.seeds import seeds
 
 SEEDS = 200
 CHUNK = 50
 LEAST = {"commits": 1000, "moves": 200, "REBALANCE_IN_PROGRESS": 100, "fenced": 10, "ILLEGAL_GENERATION": 2}
-
-
-def simulate(seed: int, *, breaks: bool = False) -> Counter[str]:
-    """Run one simulation. Returns how often each kind of event occurred."""
-    simulation = Simulation(seed, breaks=breaks)
-    try:
-        simulation.play(200_000)
-        simulation.settle()
-    except AssertionError as error:
-        raise AssertionError(f"seed {seed}: {error}") from error
-    return simulation.seen
 
 
 @pytest.mark.parametrize("first", seeds(SEEDS, step=CHUNK))

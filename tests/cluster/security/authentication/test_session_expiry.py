@@ -14,12 +14,12 @@ from ottla.cluster.settings.security_protocols import SecurityProtocol
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import encode
 from ottla.wire.messages.sasl_handshake import SaslHandshakeRequest
-from tests.cluster.listeners.test_idle_polls import LONG_S, Consumer, records, until_it_waits
-from tests.cluster.listeners.test_kafka_connection import connected, framed, heartbeat, produce, with_listener
 from tests.cluster.replication.replicas import append
 from tests.cluster.security.authentication.logins_lab import LoginsLab
-from tests.cluster.security.authentication.test_sasl_connection import QUICK, SaslLab, Wire, sasl_lab
-from tests.cluster.services.test_fetch import leading
+from tests.support.fetch_service import leading
+from tests.support.idle_consumer import LONG_S, Consumer, records, until_it_waits
+from tests.support.kafka_connection import connected, framed, heartbeat, produce, with_listener
+from tests.support.sasl import QUICK, SaslLab, Wire, sasl_lab
 
 
 def expire(listener: KafkaListener) -> None:

@@ -18,7 +18,7 @@ from ottla.cluster.security.authorization.requirements import REQUIRED, TRANSACT
 from ottla.errors import ErrorCode
 from ottla.kraft.metadata.acls import CLUSTER_NAME, Acl, Operation, ResourceKind
 from ottla.lab.refusals import request_of
-from ottla.v1 import admin_pb2, common_pb2, log_pb2
+from ottla.v1 import common_pb2
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.schema import KafkaMessage
 from tests.cluster.security.authorization.secured import (
@@ -30,15 +30,14 @@ from tests.cluster.security.authorization.secured import (
     allow,
     secured_node,
 )
-from tests.ottla.lab.test_refusals import codes
 from tests.storage.batches import batch
+from tests.support.error_codes import codes
+from tests.support.filled_requests import TOPIC_FIELDS, fill, text_for
 
 CODES = {TOPIC: 29, GROUP: 30, CLUSTER: 31, TRANSACTIONAL_ID: 53}
 DENIALS = frozenset(CODES.values())
 NAMES = {TOPIC: "orders", GROUP: "billing", CLUSTER: CLUSTER_NAME, TRANSACTIONAL_ID: "transfer"}
 MISSING = {**NAMES, TOPIC: "absent", GROUP: "nothing"}
-GROUP_FIELDS = ("group_id", "group", "key", "groups", "groups_names", "group_ids", "coordinator_keys")
-TOPIC_FIELDS = ("name", "names", "topic", "topics", "topic_name", "topic_names", "subscribed_topic_names")
 LISTS = ("ListGroups", "ListTransactions")
 """These requests have no error for a denial; test_hidden_names.py checks what they leave out."""
 ONE_SUFFICES = ("CreateTopics", "InitProducerId")
@@ -67,14 +66,6 @@ Ask = Callable[[Mapping[ResourceKind, str], ResourceKind], Awaitable[Answer]]
 """Sends a request about these resources. The type is that of the resource of a request for settings."""
 
 
-def text_for(field: str, names: Mapping[ResourceKind, str], kind: ResourceKind) -> str | None:
-    if field == "resource_name":
-        return "1" if kind is CLUSTER else names[kind]
-    if field == "transactional_ids":
-        return names[TRANSACTIONAL_ID]
-    return names[GROUP] if field in GROUP_FIELDS else names[TOPIC] if field in TOPIC_FIELDS else None
-
-
 def kafka_message(
     message: type[KafkaMessage], version: int, names: Mapping[ResourceKind, str], kind: ResourceKind, topic_id: UUID
 ) -> Any:
@@ -101,32 +92,6 @@ def kafka_message(
         if value is not None:
             values[field.name] = (value,) if field.array else value
     return message(**values)
-
-
-def fill(message: Any, names: Mapping[ResourceKind, str], kind: ResourceKind) -> Any:
-    """Give a gRPC request one item in each list."""
-    if isinstance(message, admin_pb2.DescribeTransactionRequest | admin_pb2.AbortTransactionRequest):
-        message.transactional_id = names[TRANSACTIONAL_ID]
-    if isinstance(message, admin_pb2.ConfigResource):
-        message.name = text_for("resource_name", names, kind) or ""
-        message.type = admin_pb2.ResourceType.Value(f"RESOURCE_TYPE_{'BROKER' if kind is CLUSTER else kind.name}")
-        return message
-    if isinstance(message, log_pb2.EndTransactionRequest):
-        message.producer.transactional_id = names[TRANSACTIONAL_ID]
-    for field in message.DESCRIPTOR.fields:
-        if field.name == "producer" or field.full_name == "ottla.v1.FindCoordinatorRequest.transactional_ids":
-            continue
-        value = getattr(message, field.name)
-        if field.name in ("nack", "deliver_at", "sequence", "headers", "unsubscribe", "assignments"):
-            continue
-        if field.message_type is not None:
-            if not field.message_type.GetOptions().map_entry:
-                fill(value.add() if field.is_repeated else value, names, kind)
-        elif field.type == field.TYPE_STRING and (text := text_for(field.name, names, kind)):
-            value.append(text) if field.is_repeated else setattr(message, field.name, text)
-        elif field.name in ("credit_bytes", "max_wait_ms"):
-            setattr(message, field.name, 100)
-    return message
 
 
 def grpc_codes(message: Message) -> Iterator[int]:

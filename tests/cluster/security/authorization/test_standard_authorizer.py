@@ -1,7 +1,7 @@
 """The authorizer agrees with a naive implementation of Kafka's rules, and refuses what it cannot know."""
 
 import random
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from itertools import product
 
 import pytest
@@ -22,12 +22,10 @@ from ottla.kraft.metadata.acls import (
     ResourceKind,
     ResourcePattern,
 )
-from ottla.kraft.metadata.delta import MetadataDelta
-from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage
-from ottla.kraft.metadata.records import AccessControlEntry
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.kraft.metadata_cache import MetadataCache
 from tests.cluster.security.authorization.secured import GROUP, TOPIC, allow, deny
+from tests.support.authorizers import image_of, loaded
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
@@ -39,18 +37,6 @@ IMPLIES = {
     ("ALTER_CONFIGS", "DESCRIBE_CONFIGS"),
 }
 WRITE_ORDERS = allow(Operation.WRITE, TOPIC, "orders")
-
-
-def image_of(acls: Iterable[Acl]) -> MetadataImage:
-    delta = MetadataDelta(EMPTY_IMAGE)
-    delta.replay_all(AccessControlEntry(acl=each) for each in acls)
-    return delta.apply(1, 1)
-
-
-def loaded(metadata: MetadataCache, clock: SetClock | None = None, *, is_open: bool = False) -> StandardAuthorizer:
-    authorizer = StandardAuthorizer(metadata, clock or SetClock(), ["User:root"], allow_if_no_acl=is_open)
-    authorizer.mark_loaded()
-    return authorizer
 
 
 def naive(acls: Sequence[Acl], question: AccessQuestion, *, is_open: bool) -> bool:

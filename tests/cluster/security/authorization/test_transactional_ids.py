@@ -1,5 +1,7 @@
 """The rights for transactional ids in Kafka requests that the denial matrix sends without one."""
 
+import pytest
+
 from ottla.cluster.security.authorization.requirements import TRANSACTIONAL_ID
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.errors import ErrorCode
@@ -9,11 +11,11 @@ from ottla.wire.messages.describe_transactions import DescribeTransactionsReques
 from ottla.wire.messages.list_transactions import ListTransactionsRequest
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, TopicProduceData
 from tests.cluster.security.authorization.secured import TOPIC, allow, secured_node
-from tests.ottla.lab.test_refusals import codes
-from tests.simulation.transactions.clients import retried, simulated
+from tests.simulation.transactions.clients import retried
+from tests.support.error_codes import codes
 
 
-@simulated
+@pytest.mark.virtual_time
 async def test_a_client_can_neither_begin_nor_see_the_transactions_of_others() -> None:
     async def produce(transactional_id: str | None, producer_id: int, acks: int = -1) -> list[int]:
         builder = BatchBuilder()

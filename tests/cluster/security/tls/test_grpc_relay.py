@@ -29,9 +29,9 @@ from ottla.cluster.peers.ports import ListenerError
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.v1 import admin_pb2, admin_pb2_grpc, groups_pb2_grpc, log_pb2_grpc
 from tests.cluster.security.authentication.logins_lab import LoginsLab, basic
-from tests.cluster.security.tls.test_tls_listeners import HOST, LOOPS, REQUIRED, secured, until
 from tests.support.certificates import client_context, new_certificates
 from tests.support.timeouts import LIMIT_S
+from tests.support.tls_listeners import HOST, LOOPS, REQUIRED, secured, until
 
 ENDPOINT = Endpoint("GRPC", HOST, 0)
 OWN_CONNECTION = [("grpc.use_local_subchannel_pool", 1)]

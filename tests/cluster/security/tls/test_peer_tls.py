@@ -26,8 +26,8 @@ from ottla.cluster.security.tls.peer_tls import PeerTls
 from ottla.cluster.security.tls.tls_settings import TlsSettings
 from ottla.cluster.settings.endpoints import PEER, Endpoint
 from ottla.local.ports import free_base_port
-from tests.cluster.peers.test_grpc_network import unconfirmed_ms
 from tests.support.certificates import certificate_in, client_context, new_certificates
+from tests.support.socket_options import unconfirmed_ms
 from tests.support.timeouts import LIMIT_S
 
 HOST = "127.0.0.1"
