@@ -1,11 +1,9 @@
 """The leader's side of a replication stream, with one session per follower broker."""
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from functools import partial
 from typing import Protocol
-
-import msgspec
 
 from ottla.cluster.errors import NotLeaderOrFollowerError, UnknownLeaderEpochError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
@@ -29,6 +27,7 @@ from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
 from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
+from ottla.cluster.replication.subscription import ReadState, SendState, Subscription, Subscriptions
 from ottla.common import formats
 from ottla.common.clock import Clock
 from ottla.common.concurrency import run_until_first_ends
@@ -51,38 +50,6 @@ many producers share one, as in Nagle's algorithm (RFC 896). A single producer t
 """
 
 log = get_logger("replication")
-
-
-class _Subscription(msgspec.Struct, eq=False):
-    """One partition followed over this stream.
-
-    next_offset: the first offset not sent yet. granted: the bytes that the follower still accepts to catch up.
-    waits_for_room: the follower accepts no records (`Subscribe`). from_disk: the result of a read at `next_offset`.
-    """
-
-    number: int
-    partition: Partition
-    leader_epoch: int
-    next_offset: int
-    granted: int
-    waits_for_room: bool
-    purges: int
-    """`PartitionLog.purges` when the subscription began."""
-    from_disk: LogRead | OttlaError | None = None
-    has_readers: bool = False
-    sent_high_watermark: int = -1
-    sent_local_start_offset: int = -1
-    wake_data: Callable[[], None] = lambda: None
-    wake_watermark: Callable[[], None] = lambda: None
-
-    def knows(self, high_watermark: int, local_start_offset: int) -> bool:
-        """Return whether both values were already sent."""
-        return (self.sent_high_watermark, self.sent_local_start_offset) == (high_watermark, local_start_offset)
-
-    def detach(self) -> None:
-        """Remove the callbacks from the partition."""
-        self.partition.on_append.discard(self.wake_data)
-        self.partition.on_commit.discard(self.wake_watermark)
 
 
 class LedReplicas(Protocol):
@@ -110,11 +77,8 @@ class LeaderSession:
         self._slowed = QuotaLine(quota, self._mark_ready)
         self._follower = stream.peer_id
         self._broker_epoch = -1
-        self._subscriptions: dict[int, _Subscription] = {}
-        self._by_partition: dict[TopicIdPartition, int] = {}
-        self._ready: dict[int, None] = {}
-        self._late: dict[int, None] = {}
-        self._late_timer: asyncio.TimerHandle | None = None
+        self._subscriptions = Subscriptions()
+        self._delay_timer: asyncio.TimerHandle | None = None
         self._refusals: list[PartitionData] = []
         self._wake = asyncio.Event()
         self._bytes_in_flight = 0
@@ -122,9 +86,6 @@ class LeaderSession:
         self._new_bytes = 0
         """The size of the appends since the last frame."""
         self._next_frame_due = asyncio.Event()
-        self._not_cached: dict[int, _Subscription] = {}
-        """The subscriptions that wait for the disk. The first one stays here until its records are sent."""
-        self._not_cached_changed = asyncio.Event()
         self._appended: dict[int, LogRead] = {}
         """By subscription: an append that is all it lacks, and need not be read back. Several only while small."""
         self._unreadable: dict[TopicIdPartition, str] = {}
@@ -134,10 +95,10 @@ class LeaderSession:
         try:
             await run_until_first_ends(self._receive(), self._send(), self._read_from_disk())
         finally:
-            for subscription in self._subscriptions.values():
-                subscription.detach()
-            if self._late_timer is not None:
-                self._late_timer.cancel()
+            for number in tuple(self._subscriptions.by_number):
+                self._close(number)
+            if self._delay_timer is not None:
+                self._delay_timer.cancel()
             self._slowed.clear()
 
     async def _receive(self) -> None:
@@ -149,22 +110,22 @@ class LeaderSession:
             for number in frame.no_room:
                 self._no_room(number)
             for number in frame.unsubscribe:
-                self._drop(number)
+                self._close(number)
             if frame.subscribe:
                 await self._subscribe_all(frame.subscribe)
             for ack in frame.acks:
-                subscription = self._subscriptions.get(ack.subscription)
+                subscription = self._subscriptions.by_number.get(ack.subscription)
                 if subscription is not None:
                     subscription.has_readers = ack.has_readers
                     self._acked(subscription, ack.flushed_offset)
             for grant in frame.grants:
-                subscription = self._subscriptions.get(grant.subscription)
+                subscription = self._subscriptions.by_number.get(grant.subscription)
                 if subscription is not None:
                     subscription.granted += grant.count
                     self._mark_ready(grant.subscription)
             if frame.appended_bytes:
                 self._bytes_in_flight = self._bytes_sent - frame.appended_bytes
-                if self._ready:
+                if self._subscriptions.ready:
                     self._wake.set()
 
     async def _subscribe_all(self, requests: list[Subscribe]) -> None:
@@ -176,8 +137,8 @@ class LeaderSession:
 
     def _subscribe(self, request: Subscribe, *, reads: DiskReads) -> None:
         identity = TopicIdPartition(request.topic_id, request.partition)
-        if identity in self._by_partition:
-            self._drop(self._by_partition[identity])
+        if (replaced := self._subscriptions.by_partition.get(identity)) is not None:
+            self._close(replaced.number)
         partition = self._replicas.partitions.get(identity)
         if partition is None:
             self._refuse(request, ErrorCode.UNKNOWN_TOPIC_ID)
@@ -203,32 +164,30 @@ class LeaderSession:
         if request.offset < log_.purged_offset and request.purge_number not in (None, log_.purges):
             self._answer(request, partition, purge=Purge(log_.purged_offset, log_.purges))
             return
-        self._open_subscription(request, partition, identity)
+        self._open_subscription(request, partition)
 
-    def _open_subscription(self, request: Subscribe, partition: Partition, identity: TopicIdPartition) -> None:
+    def _open_subscription(self, request: Subscribe, partition: Partition) -> None:
         number = request.subscription
-        subscription = _Subscription(
-            number,
-            partition,
-            request.leader_epoch,
-            request.offset,
-            request.granted,
-            request.waits_for_room,
-            partition.log.purges,
+        self._close(number)
+        subscription = Subscription(
+            number=number,
+            partition=partition,
+            leader_epoch=request.leader_epoch,
+            next_offset=request.offset,
+            granted=request.granted,
+            waits_for_room=request.waits_for_room,
+            purges=partition.log.purges,
+            on_append=lambda: self._note_append(number),
+            on_commit=lambda: self._note_commit(number),
         )
-        subscription.wake_data = lambda: self._note_append(number)
-        subscription.wake_watermark = lambda: self._mark_late(number)
-        partition.on_append.add(subscription.wake_data)
-        partition.on_commit.add(subscription.wake_watermark)
-        self._subscriptions[number] = subscription
-        self._by_partition[identity] = number
+        self._subscriptions.open(subscription)
         partition.leader().follower_has_room(self._follower, room=not request.waits_for_room)
         partition.leader().follower_starts_at(self._follower, request.local_start_offset)
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
 
     def _no_room(self, number: int) -> None:
-        subscription = self._subscriptions.get(number)
+        subscription = self._subscriptions.by_number.get(number)
         if subscription is None:
             return
         partition, state = subscription.partition, subscription.partition.role
@@ -236,7 +195,7 @@ class LeaderSession:
             state.follower_has_room(self._follower, room=False)
             self._replicas.consider_leave(partition)
 
-    def _acked(self, subscription: _Subscription, flushed_offset: int) -> None:
+    def _acked(self, subscription: Subscription, flushed_offset: int) -> None:
         self._next_frame_due.set()
         partition = subscription.partition
         state = partition.role
@@ -249,11 +208,11 @@ class LeaderSession:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            while self._refusals or (self._ready and self._bytes_in_flight < WINDOW_BYTES):
+            while self._refusals or (self._subscriptions.ready and self._bytes_in_flight < WINDOW_BYTES):
                 sent_before, self._new_bytes = self._bytes_sent, 0
                 self._next_frame_due.clear()
                 frame = self._next_frame()
-                is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._ready
+                is_small = 0 < self._bytes_sent - sent_before < SMALL_FRAME_BYTES and not self._subscriptions.ready
                 await (asyncio.sleep(0) if frame is None else self._stream.send(frame))
                 if is_small:
                     await self._wait_for_ack()
@@ -267,36 +226,31 @@ class LeaderSession:
 
     async def _read_from_disk(self) -> None:
         """Read for one subscription at a time, while the others continue."""
-        while await self._not_cached_changed.wait():
-            self._not_cached_changed.clear()
-            subscription = next(iter(self._not_cached.values()), None)
-            if subscription is None or subscription.from_disk is not None:
-                continue
-            if (max_bytes := min(self._allowed(subscription), FRAME_BYTES)) <= 0:
-                self._end_disk_wait(subscription.number)
-                continue
-            read = partial(_read, subscription.partition, subscription.next_offset, max_bytes)
-            try:
-                subscription.from_disk = await read_without_blocking(read)
-            except OttlaError as error:
-                subscription.from_disk = error
-            if subscription.number in self._subscriptions:
-                self._mark_ready(subscription.number)
+        while True:
+            subscription = await self._subscriptions.next_disk_read()
+            if (max_bytes := min(self._allowed(subscription), FRAME_BYTES)) > 0:
+                await self._load(subscription, max_bytes)
+            else:
+                self._subscriptions.leave_disk_queue(subscription)
 
-    def _end_disk_wait(self, number: int) -> None:
-        if self._not_cached.pop(number, None) is not None:
-            self._not_cached_changed.set()
+    async def _load(self, subscription: Subscription, max_bytes: int) -> None:
+        read = partial(_read, subscription.partition, subscription.next_offset, max_bytes)
+        result: LogRead | OttlaError
+        try:
+            result = await read_without_blocking(read)
+        except OttlaError as error:
+            result = error
+        if subscription.send_state is not SendState.CLOSED:
+            self._subscriptions.mark_loaded(subscription, result)
+            self._mark_ready(subscription.number)
 
     def _next_frame(self) -> bytes | None:
         updates, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
         room = FRAME_BYTES
         for _ in range(PARTITIONS_MAX - len(updates)):
-            if not self._ready or room <= 0 or self._bytes_in_flight >= WINDOW_BYTES:
+            if not self._subscriptions.ready or room <= 0 or self._bytes_in_flight >= WINDOW_BYTES:
                 break
-            number = next(iter(self._ready))
-            del self._ready[number]
-            self._late.pop(number, None)
-            data = self._next_data(self._subscriptions[number], room)
+            data = self._next_data(self._subscriptions.take_ready(), room)
             if data is not None:
                 updates.append(data)
                 room -= max(len(data.batches), BATCH_BYTES_MIN * batch_count(data.batches))
@@ -304,17 +258,17 @@ class LeaderSession:
                 self._bytes_in_flight += len(data.batches)
         return encode(LeaderFrame(updates)) if updates else None
 
-    def _next_data(self, subscription: _Subscription, room: int) -> PartitionData | None:
+    def _next_data(self, subscription: Subscription, room: int) -> PartitionData | None:
         """Return the updates for one partition, at most `room` bytes; reschedules the subscription if there is more."""
         partition = subscription.partition
         number = subscription.number
         state = partition.role
         if not isinstance(state, LeaderState) or state.leader_epoch != subscription.leader_epoch:
-            self._drop(number)
+            self._close(number)
             return PartitionData(number, 0, 0, error=ErrorCode.NOT_LEADER_OR_FOLLOWER)
         if subscription.purges != partition.log.purges and subscription.next_offset < partition.log.purged_offset:
             # The follower may have records whose tombstones are gone now. Its next subscription learns that.
-            self._drop(number)
+            self._close(number)
             return PartitionData(number, 0, 0, error=ErrorCode.OFFSET_NOT_AVAILABLE)
         batches: bytes | memoryview = b""
         times = None
@@ -328,7 +282,7 @@ class LeaderSession:
                 if self._unreadable.get(partition.identity) != str(error):
                     self._unreadable[partition.identity] = str(error)
                     log.error("replica read failed", partition=partition.name, error=str(error))
-                self._drop(number)
+                self._close(number)
                 return PartitionData(number, 0, 0, error=error.code)
             if read is None:
                 return None
@@ -337,34 +291,29 @@ class LeaderSession:
                 self._count(subscription, len(batches))
             times = partition.log.append_times(read.next_offset - 1)
             if subscription.next_offset < end:
-                self._ready[number] = None
-        elif subscription.knows(state.high_watermark, partition.log.local_start_offset):
+                self._subscriptions.mark_ready(subscription)
+        elif subscription.has_sent(state.high_watermark, partition.log.local_start_offset):
             return None
         subscription.sent_high_watermark = state.high_watermark
         subscription.sent_local_start_offset = partition.log.local_start_offset
         return PartitionData(number, state.high_watermark, partition.log.local_start_offset, batches, times=times)
 
-    def _next_batches(self, subscription: _Subscription, room: int) -> LogRead | None:
+    def _next_batches(self, subscription: Subscription, room: int) -> LogRead | None:
         """Return None while the subscription waits for the quota or the disk. Raises the errors of `_read`."""
         appended = self._appended.pop(subscription.number, None)
-        if (read := subscription.from_disk) is not None:
-            subscription.from_disk = None
-            self._end_disk_wait(subscription.number)
-            if isinstance(read, OttlaError):
-                raise read
-            return read
-        if subscription.number in self._not_cached or (max_bytes := self._allowed(subscription)) <= 0:
+        if subscription.read_state is ReadState.LOADED:
+            return self._subscriptions.take_loaded(subscription)
+        if subscription.read_state is ReadState.AWAITING_DISK or (max_bytes := self._allowed(subscription)) <= 0:
             return None
         if appended is not None and len(appended.batches) <= min(room, max_bytes):
             return appended
         try:
             return _read(subscription.partition, subscription.next_offset, min(room, max_bytes), DiskReads())
         except NotCachedError:
-            self._not_cached[subscription.number] = subscription
-            self._not_cached_changed.set()
+            self._subscriptions.join_disk_queue(subscription)
             return None
 
-    def _allowed(self, subscription: _Subscription) -> int:
+    def _allowed(self, subscription: Subscription) -> int:
         """Return the bytes that may be sent now. At 0, the subscription waits for the quota for catching up."""
         if subscription.next_offset >= subscription.partition.high_watermark:
             return PARTITION_BYTES
@@ -375,14 +324,14 @@ class LeaderSession:
                 self._slowed.join(subscription.number)
         return most
 
-    def _count(self, subscription: _Subscription, sent: int) -> None:
+    def _count(self, subscription: Subscription, sent: int) -> None:
         if subscription.granted >= 0:
             subscription.granted = max(0, subscription.granted - sent)
         if self._quota.slows(subscription.partition.identity):
             self._quota.charge_bytes(sent)
 
     def _note_append(self, number: int) -> None:
-        subscription = self._subscriptions[number]
+        subscription = self._subscriptions.by_number[number]
         append = subscription.partition.current_append
         self._appended.pop(number, None)
         self._new_bytes += 0 if append is None else len(append.batches)
@@ -393,24 +342,22 @@ class LeaderSession:
             self._appended[number] = LogRead(memoryview(append.batches), append.end_offset)
         self._mark_ready(number)
 
-    def _mark_ready(self, number: int) -> None:
-        self._ready[number] = None
-        self._wake.set()
-
-    def _mark_late(self, number: int) -> None:
-        subscription = self._subscriptions[number]
+    def _note_commit(self, number: int) -> None:
+        subscription = self._subscriptions.by_number[number]
         if subscription.has_readers or not isinstance(subscription.partition.role, LeaderState):
             self._mark_ready(number)
             return
-        self._late[number] = None
-        if self._late_timer is None:
-            loop = asyncio.get_running_loop()
-            self._late_timer = loop.call_later(WATERMARK_DELAY_S, self._late_due)
+        self._subscriptions.mark_delayed(subscription)
+        if self._delay_timer is None:
+            self._delay_timer = asyncio.get_running_loop().call_later(WATERMARK_DELAY_S, self._end_delay)
 
-    def _late_due(self) -> None:
-        self._late_timer = None
-        self._ready.update(self._late)
-        self._late.clear()
+    def _mark_ready(self, number: int) -> None:
+        self._subscriptions.mark_ready(self._subscriptions.by_number[number])
+        self._wake.set()
+
+    def _end_delay(self) -> None:
+        self._delay_timer = None
+        self._subscriptions.end_delay()
         self._wake.set()
 
     def _refuse(self, request: Subscribe, code: ErrorCode) -> None:
@@ -442,16 +389,12 @@ class LeaderSession:
         )
         self._wake.set()
 
-    def _drop(self, number: int) -> None:
-        subscription = self._subscriptions.pop(number, None)
-        self._ready.pop(number, None)
-        self._late.pop(number, None)
-        self._appended.pop(number, None)
-        self._slowed.leave(number)
-        self._end_disk_wait(number)
+    def _close(self, number: int) -> None:
+        subscription = self._subscriptions.by_number.get(number)
         if subscription is not None:
-            subscription.detach()
-            self._by_partition.pop(subscription.partition.identity, None)
+            self._subscriptions.close(subscription)
+            self._appended.pop(number, None)
+            self._slowed.leave(number)
 
 
 def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -> LogRead:
