@@ -82,10 +82,7 @@ FROM_LEADER = FetchClient()
 
 
 class Fetched(NamedTuple):
-    """The result for one partition. batches: complete ones; the first may begin before the requested offset.
-    next_offset: the offset after the last batch. read_from: the node to read from instead, or -1. last_stable_offset:
-    no transaction below it is open. aborted: the aborted transactions in `batches`, by first offset.
-    """
+    """The result of a read of one partition."""
 
     topic: str
     partition: int
@@ -93,10 +90,18 @@ class Fetched(NamedTuple):
     high_watermark: int = -1
     log_start_offset: int = -1
     batches: memoryview = EMPTY
+    """Whole batches. The first may begin before the requested offset."""
     next_offset: int = -1
+    """The offset after the last batch."""
     read_from: int = -1
+    """The node to read from instead, or -1."""
     last_stable_offset: int = -1
+    """No transaction below it is open."""
     aborted: Sequence[AbortedTransaction] = ()
+    """The aborted transactions in `batches`, by first offset."""
+    pending: DownloadPendingError | None = None
+    """Set if the read must wait for a download: repeat it when the partition's `on_commit` runs. The result has no
+    records and no `error`. `fetch` waits itself, and reports this error if it gives up."""
 
     @property
     def urgent(self) -> bool:
@@ -169,7 +174,7 @@ class FetchService:
                 batches, aborted = AbortedBatches(aborted).removed_from(batches, FILTERED_BATCHES_MAX), []
                 next_offset = end_offset(batches)
         except DownloadPendingError as error:
-            return _without_records(partition, request)._replace(error=error)
+            return _without_records(partition, request)._replace(pending=error)
         except OttlaError as error:
             return Fetched(request.topic, request.partition, error)
         return Fetched(
@@ -211,7 +216,7 @@ class FetchService:
         await under_way.read_all(range(len(requests)))
         if max_wait_s > 0 and not under_way.is_over(min_bytes):
             await self._wait(under_way, requests, max_wait_s, min_bytes)
-        if any(isinstance(result.error, DownloadPendingError) for result in under_way.results):
+        if any(result.pending is not None for result in under_way.results):
             await self._wait_for_downloads(under_way, requests)
         if counted:
             for request, result in zip(requests, under_way.results, strict=True):
@@ -222,11 +227,10 @@ class FetchService:
         """Report pending downloads as errors only if there is nothing else: clients pause after an error."""
         if not under_way.is_over(1):
             await self._wait(under_way, requests, DOWNLOAD_WAIT_S, 1)
-        if any(len(result.batches) for result in under_way.results):
-            under_way.results = [
-                result._replace(error=None) if isinstance(result.error, DownloadPendingError) else result
-                for result in under_way.results
-            ]
+        has_records = any(len(result.batches) for result in under_way.results)
+        for index, result in enumerate(under_way.results):
+            if result.pending is not None:
+                under_way.results[index] = result._replace(error=None if has_records else result.pending, pending=None)
 
     async def _wait(
         self, under_way: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
@@ -277,7 +281,7 @@ class FetchService:
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
-            if isinstance(under_way.results[index].error, DownloadPendingError):
+            if under_way.results[index].pending is not None:
                 # The download may have ended since the read.
                 wake()
         if len(requests) > A_ROUND:
@@ -363,12 +367,12 @@ class _PartialFetch:
     async def read_all(self, indexes: Iterable[int]) -> None:
         """Read partitions in rounds: each takes a tenth of a millisecond, and a client may request thousands."""
         for number, index in enumerate(indexes, 1):
-            if not self._read_from_cache(index):
-                await self._read_from_disk(index)
-            while self._reader.skips_empty_batches and self._sizes[index] and not self._remove_empty_batches(index):
-                await self._advance_to_records(index)
+            while True:
                 if not self._read_from_cache(index):
                     await self._read_from_disk(index)
+                if not (self._reader.skips_empty_batches and self._sizes[index]) or self._remove_empty_batches(index):
+                    break
+                await self._advance_to_records(index)
             if number % A_ROUND == 0:
                 await asyncio.sleep(0)
 
@@ -426,7 +430,7 @@ class _PartialFetch:
                 partition.leader()
         except OttlaError:
             return True
-        return found.error is not None or partition.high_watermark != found.high_watermark
+        return found.error is not None or found.pending is not None or partition.high_watermark != found.high_watermark
 
     def is_over(self, min_bytes: int) -> bool:
         """Whether there is enough data, or a result that the client must get now."""

@@ -7,7 +7,6 @@ from typing import NamedTuple
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.fetch import FROM_LEADER, FetchClient, Fetched, FetchPosition, FetchService
-from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.errors import OttlaError
 from ottla.storage.disk_reads import read_without_blocking
 
@@ -112,7 +111,7 @@ class FetchSubscriptions:
         # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
         self._listen(cursor)
         result = await read_without_blocking(partial(self._handler.read, self._caller, asked, max_bytes, reader=reader))
-        if self._cursors.get(key) is not cursor or isinstance(result.error, DownloadPendingError):
+        if self._cursors.get(key) is not cursor or result.pending is not None:
             return None
         if result.error is not None:
             self._end(*key)

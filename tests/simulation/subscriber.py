@@ -82,7 +82,7 @@ class Subscriber:
     async def _check_nothing_missed(self, broker: Broker, subscriptions: FetchSubscriptions) -> None:
         request = FetchPosition(TOPIC, self._partition, self._offset, -1, MAX_BYTES)
         found = broker.fetch.read(ANYBODY, request, MAX_BYTES)
-        if found.error is None and not len(found.batches):
+        if found.error is None and found.pending is None and not len(found.batches):
             return
         await asyncio.sleep(LATE_S)
         assert subscriptions.ready or self._is_gone(broker), (

@@ -11,7 +11,6 @@ from ottla.cluster.messaging.consumers.partition_leader_client import GetOffsetR
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.fetch import FetchClient, FetchPosition
-from ottla.cluster.services.remote_tier import DownloadPendingError
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records.record import Record
@@ -92,7 +91,7 @@ class NodeLogReader:
             found = await read_without_blocking(
                 partial(self._node.fetch.read, THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
             )
-            if found.error is not None and not isinstance(found.error, DownloadPendingError):
+            if found.error is not None:
                 break
             if len(found.batches):
                 return found.batches, found.next_offset
