@@ -1,6 +1,6 @@
 """The transactional ids of one partition of `__transaction_state`: their states, timeouts and limits. Pure.
 
-`requests` has the transitions. They decide on the *latest* state, which includes records that are not committed yet,
+`requests` makes the transitions. They decide on the *latest* state, which includes records that are not committed yet,
 so that they need not wait for each other. Answers and markers depend only on committed records.
 """
 
@@ -13,7 +13,13 @@ from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.counters import TransactionCounters
 from ottla.cluster.transactions.errors import CoordinatorFullError, ProducerIdNeededError
-from ottla.cluster.transactions.records import TransactionMetadata, TransactionRecord, TransactionState, decode_record
+from ottla.cluster.transactions.records import (
+    TRANSITIONS,
+    TransactionMetadata,
+    TransactionRecord,
+    TransactionState,
+    decode_record,
+)
 from ottla.errors import OttlaError
 from ottla.records.transactions import ProducerIdAndEpoch
 from ottla.storage.producers.request_ids import KEPT_MS
@@ -150,9 +156,14 @@ class TransactionCoordinator:
         """Return the state that an id will have once all appended records are committed."""
         return self._latest.get(transactional_id)
 
+    def is_committed(self, transactional_id: str) -> bool:
+        """Return whether all appended records of an id are committed."""
+        return self.committed.get(transactional_id) is self._latest.get(transactional_id)
+
     def write(self, transactional_id: str, metadata: TransactionMetadata, now: Timestamps) -> TransactionStep:
         """Store the next state of an id. Raises CoordinatorFullError at a limit."""
         before = self.latest(transactional_id)
+        assert metadata.state in TRANSITIONS[None if before is None else before.state], (before, metadata)
         records = self._make_room(transactional_id, metadata, now)
         if metadata.state is TransactionState.ONGOING and (before is None or not before.state.is_open):
             metadata = metadata._replace(start_ms=now.wall_ms)

@@ -4,7 +4,7 @@ The records have Kafka's schema, so that its tools can read them. Source: Transa
 TransactionLogValue.json in Kafka's transaction-coordinator.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from enum import IntEnum
 from typing import ClassVar, NamedTuple
 
@@ -50,6 +50,26 @@ class TransactionState(IntEnum):
     def is_commit(self) -> bool:
         """Whether the last transaction was decided to commit."""
         return self in (TransactionState.PREPARE_COMMIT, TransactionState.COMPLETE_COMMIT)
+
+
+_BETWEEN_TRANSACTIONS = frozenset({TransactionState.EMPTY, TransactionState.ONGOING, TransactionState.PREPARE_ABORT})
+
+TRANSITIONS: Mapping[TransactionState | None, frozenset[TransactionState]] = {
+    # An atomic publish has no InitProducerId, so it begins with its transaction.
+    None: frozenset({TransactionState.EMPTY, TransactionState.ONGOING}),
+    # A producer may abort without a transaction, because it cannot know whether one has begun (KIP-890).
+    TransactionState.EMPTY: _BETWEEN_TRANSACTIONS,
+    TransactionState.ONGOING: frozenset(
+        {TransactionState.ONGOING, TransactionState.PREPARE_COMMIT, TransactionState.PREPARE_ABORT}
+    ),
+    # A decision is final.
+    TransactionState.PREPARE_COMMIT: frozenset({TransactionState.COMPLETE_COMMIT}),
+    TransactionState.PREPARE_ABORT: frozenset({TransactionState.COMPLETE_ABORT}),
+    # The state stays when a producer that has used up its epochs gets a new id.
+    TransactionState.COMPLETE_COMMIT: _BETWEEN_TRANSACTIONS | {TransactionState.COMPLETE_COMMIT},
+    TransactionState.COMPLETE_ABORT: _BETWEEN_TRANSACTIONS | {TransactionState.COMPLETE_ABORT},
+}
+"""The states that may follow each state of a transactional id. None stands for an unknown id."""
 
 
 class TransactionMetadata(NamedTuple):

@@ -2,7 +2,8 @@
 
     Empty or Complete -> Ongoing -> PrepareCommit or PrepareAbort -> (markers) -> CompleteCommit or CompleteAbort
 
-A request that raises has changed nothing. Source: KIP-98, KIP-360 and KIP-890.
+`records.TRANSITIONS` lists all of them. A request that raises has changed nothing.
+Source: KIP-98, KIP-360 and KIP-890.
 """
 
 from collections.abc import Iterable
@@ -97,7 +98,7 @@ class AddPartitions(Struct, frozen=True):
             partitions = _within_limits(missing.union(metadata.partitions))
             ongoing = metadata._replace(state=TransactionState.ONGOING, partitions=partitions, previous=None)
             step = coordinator.write(self.key, ongoing, now)
-        elif self.partitions and coordinator.committed.get(self.key) is not metadata:
+        elif self.partitions and not coordinator.is_committed(self.key):
             # Writing the state again makes the answer wait for the earlier record.
             step = coordinator.write(self.key, metadata, now)
         return step.answer(pending_reply, coordinator.applied_offset)
@@ -266,7 +267,7 @@ def _of_producer(
 
 
 def _require_committed(coordinator: TransactionCoordinator, transactional_id: str) -> None:
-    if coordinator.committed.get(transactional_id) is not coordinator.latest(transactional_id):
+    if not coordinator.is_committed(transactional_id):
         raise _concurrent(transactional_id)
 
 
