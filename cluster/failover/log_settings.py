@@ -16,8 +16,7 @@ from ottla.kraft.metadata.effective_config import (
 from ottla.kraft.metadata.image import EMPTY_IMAGE, MetadataImage, changed_configs
 from ottla.kraft.metadata.records import ResourceType
 from ottla.kraft.metadata.remote_config import TIERED_KEY
-from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
-from ottla.retries.topic_names import takes_copies
+from ottla.kraft.metadata.topic_roles import rules_of
 from ottla.storage.log_config import INT64_MAX, MAX_BATCH_BYTES, LogConfig
 
 
@@ -47,10 +46,10 @@ class TopicSettings:
                 self._found.clear()
             where = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
             log = structs.replace(log_config(where), metadata_level=image.metadata_level)
-            # A restore aborts all open transactions, so it needs no state of their coordinators.
-            if store_url(image) and topic != TRANSACTIONS_TOPIC:
+            rules = rules_of(topic)
+            if store_url(image) and rules.is_backed_up:
                 log = _with_object_store(log, where)
-            if takes_copies(topic):
+            if rules.takes_copies:
                 log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES, message_timestamp_before_max_ms=INT64_MAX)
             found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
         return found

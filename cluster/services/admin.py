@@ -56,8 +56,8 @@ from ottla.kraft.metadata.requests import (
     ReadIndex,
 )
 from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
+from ottla.kraft.metadata.topic_roles import rules_of
 from ottla.kraft.metadata_cache import Metadata
-from ottla.retries.topic_names import takes_copies
 from ottla.storage.log_config import MAX_BATCH_BYTES
 
 log = get_logger("topics")
@@ -285,7 +285,7 @@ class AdminService:
 
     def max_message_bytes(self, topic: str) -> int:
         """Return the size of the largest record batch that a topic accepts."""
-        if takes_copies(topic):
+        if rules_of(topic).takes_copies:
             return MAX_BATCH_BYTES
         found = self.settings_layers(topic_resource(topic))
         return int(topic_value(found, "max.message.bytes"))

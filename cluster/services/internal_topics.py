@@ -1,20 +1,10 @@
 """Internal topics: clients may read them, but neither write to them nor delete from them."""
 
-from types import MappingProxyType
-
 from ottla.cluster.errors import InternalTopicError
 from ottla.cluster.security.caller import THIS_BROKER, Caller
-from ottla.kraft.metadata.topic_names import AUDIT_TOPIC, DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_names import AUDIT_TOPIC
+from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 
-INTERNAL_TOPICS = MappingProxyType(
-    {
-        OFFSETS_TOPIC: "holds the state of consumer groups: commit offsets instead",
-        DELAYS_TOPIC: "holds delayed records: publish to their own topic",
-        AUDIT_TOPIC: "holds the audit log, which only nodes write",
-        TRANSACTIONS_TOPIC: "holds the state of transactions, which only coordinators write",
-        "__share_group_state": "is reserved for the state of share groups",
-    }
-)
 AUDIT_WRITER = THIS_BROKER._replace(client_id="audit")
 """The only caller that may produce to the audit log. It differs from the one with which nodes publish for clients."""
 

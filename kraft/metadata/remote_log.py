@@ -6,8 +6,7 @@ from enum import IntEnum
 from msgspec import Struct
 from msgspec.structs import replace
 
-from ottla.kraft.metadata.topic_names import RESERVED_TOPICS
-from ottla.retries.topic_names import takes_copies
+from ottla.kraft.metadata.topic_roles import rules_of
 
 
 class ManifestEntry(Struct, frozen=True, array_like=True):
@@ -237,4 +236,4 @@ NO_REMOTE_LOG = RemoteLog()
 
 def stays_local(topic: str, cleanup_policy: str) -> bool:
     """Return whether the disks must have all records of a topic, because compaction or the nodes read them there."""
-    return "compact" in cleanup_policy or topic in RESERVED_TOPICS or takes_copies(topic)
+    return "compact" in cleanup_policy or rules_of(topic).stays_local

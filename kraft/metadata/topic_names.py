@@ -3,7 +3,7 @@
 import re
 from collections.abc import Iterable, Mapping
 
-from ottla.kraft.metadata.errors import InvalidPartitionsError, InvalidRequestError, InvalidTopicNameError
+from ottla.kraft.metadata.errors import InvalidRequestError, InvalidTopicNameError
 from ottla.retries.topic_names import SUFFIXES
 
 MAX_NAME_LENGTH = 249
@@ -19,7 +19,9 @@ AUDIT_TOPIC = "__audit_log"
 """The topic that stores the audit log if `audit.log.destination` is `topic`."""
 TRANSACTIONS_TOPIC = "__transaction_state"
 """The topic that stores the state of transactional ids."""
-RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, TRANSACTIONS_TOPIC, "__share_group_state"})
+SHARE_STATE_TOPIC = "__share_group_state"
+"""Kafka's name for the topic that stores the state of share groups."""
+RESERVED_TOPICS = frozenset({OFFSETS_TOPIC, DELAYS_TOPIC, AUDIT_TOPIC, TRANSACTIONS_TOPIC, SHARE_STATE_TOPIC})
 """The topics that nodes create when they first need them."""
 CHECK_TOPIC = "__ottla_check"
 """The topic that `ottla cluster check` creates for its test record."""
@@ -41,45 +43,6 @@ def check_new_name(name: str) -> None:
     check_collision(name, {each: each for each in RESERVED_TOPICS})
     if name == METADATA_TOPIC:
         raise InvalidRequestError(f"topic name {name!r} is reserved for the cluster's metadata log: choose another")
-
-
-def check_deletable(name: str) -> None:
-    """Check that a topic may be deleted. Raises InvalidRequestError for OFFSETS_TOPIC, because every group would start
-    over and skip or repeat records; for DELAYS_TOPIC, because acknowledged records would be lost; for
-    TRANSACTIONS_TOPIC, because open transactions would never end; and for AUDIT_TOPIC.
-    """
-    if name == TRANSACTIONS_TOPIC:
-        raise InvalidRequestError(f"topic {name!r} stores all transactions and cannot be deleted: unused ids expire")
-    if name == AUDIT_TOPIC:
-        raise InvalidRequestError(f"topic {name!r} stores the audit log and cannot be deleted: shorten its retention")
-    if name == OFFSETS_TOPIC:
-        raise InvalidRequestError(
-            f"topic {name!r} stores the offsets of all consumer groups and cannot be deleted: delete groups instead"
-        )
-    if name == DELAYS_TOPIC:
-        raise InvalidRequestError(
-            f"topic {name!r} stores delayed records of all topics and cannot be deleted: delete their topics"
-        )
-
-
-def check_extendable(name: str) -> None:
-    """Check that partitions may be added. Raises InvalidPartitionsError for OFFSETS_TOPIC, because the number of
-    partitions determines the partition of a group; and for DELAYS_TOPIC, because it determines the partition of a
-    repeated request; likewise for TRANSACTIONS_TOPIC.
-    """
-    if name == TRANSACTIONS_TOPIC:
-        raise InvalidPartitionsError(
-            f"topic {name!r} has a fixed number of partitions: with another number, no producer would find its state"
-        )
-    if name == OFFSETS_TOPIC:
-        raise InvalidPartitionsError(
-            f"topic {name!r} has a fixed number of partitions: with another number, no group would find its offsets"
-        )
-    if name == DELAYS_TOPIC:
-        raise InvalidPartitionsError(
-            f"topic {name!r} has a fixed number of partitions: with another number, repeated requests would not be "
-            "recognised"
-        )
 
 
 def _problem(name: str) -> str:

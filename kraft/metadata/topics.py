@@ -23,13 +23,8 @@ from ottla.kraft.metadata.errors import (
 from ottla.kraft.metadata.records import Config, RemoveTopic, Topic
 from ottla.kraft.metadata.replies import CreatedTopic, DeletedTopic, Done, TopicsCreated, TopicsDeleted
 from ottla.kraft.metadata.requests import CreatePartitions, CreateTopics, DeleteTopics, NewTopic
-from ottla.kraft.metadata.topic_names import (
-    check_collision,
-    check_deletable,
-    check_extendable,
-    check_new_name,
-    collision_keys,
-)
+from ottla.kraft.metadata.topic_names import check_collision, check_new_name, collision_keys
+from ottla.kraft.metadata.topic_roles import check_deletable, check_extendable
 
 
 def create_topics(draft: Draft, request: CreateTopics, voters: Collection[int]) -> ControllerResult:

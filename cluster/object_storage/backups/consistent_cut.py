@@ -27,8 +27,8 @@ from ottla.kraft.metadata.effective_config import store_url
 from ottla.kraft.metadata.image import MetadataImage, PartitionRegistration
 from ottla.kraft.metadata.records import RemoveTopic
 from ottla.kraft.metadata.remote_log import RemoteLog
-from ottla.kraft.metadata.topic_names import DELAYS_TOPIC, OFFSETS_TOPIC, TRANSACTIONS_TOPIC
-from ottla.retries.topic_names import DEAD_LETTERS, RETRY_LOG
+from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
+from ottla.kraft.metadata.topic_roles import TopicRole, role_of, rules_of
 
 CALL_S = HOLD_S + 2
 
@@ -54,8 +54,13 @@ STEPS: tuple[tuple[Kind | None, tuple[Kind, ...]], ...] = (
 )
 """What each step holds, and what it notes. The first two wait for markers: the first finds a node or a transaction
 that is stuck before anything is held."""
-_INTERNAL = {TRANSACTIONS_TOPIC: Kind.TRANSACTIONS, OFFSETS_TOPIC: Kind.OFFSETS, DELAYS_TOPIC: Kind.DELAYS}
-_SUFFIXES = {RETRY_LOG: Kind.RETRY_LOGS, DEAD_LETTERS: Kind.DEAD_LETTERS}
+_KINDS = {
+    TopicRole.TRANSACTIONS: Kind.TRANSACTIONS,
+    TopicRole.OFFSETS: Kind.OFFSETS,
+    TopicRole.RETRY_LOG: Kind.RETRY_LOGS,
+    TopicRole.DELAYS: Kind.DELAYS,
+    TopicRole.DEAD_LETTERS: Kind.DEAD_LETTERS,
+}
 
 
 class ConsistentCut:
@@ -101,7 +106,7 @@ class ConsistentCut:
                 logs.setdefault(topic_id, {}).setdefault(number, first.remote_log(topic_id, number))
         delta = MetadataDelta(replace(image, remote_logs={key: logs[key] for key in logs if key in image.topics_by_id}))
         for topic_id, topic in image.topics_by_id.items():
-            if topic.name == TRANSACTIONS_TOPIC or self._node.metadata.image.topic(topic_id) is None:
+            if not rules_of(topic.name).is_backed_up or self._node.metadata.image.topic(topic_id) is None:
                 delta.replay(RemoveTopic(topic_id=topic_id))
         return delta.apply(image.offset, image.term)
 
@@ -126,7 +131,7 @@ class ConsistentCut:
             for node_id in self._brokers
         }
         async for topic in in_slices(image.topics_by_id.values()):
-            kind = _INTERNAL.get(topic.name) or _SUFFIXES.get(topic.name.rpartition(".")[2], Kind.OTHER)
+            kind = _KINDS.get(role_of(topic.name), Kind.OTHER)
             for number, registration in topic.partitions.items() if kind is held or kind in noted else ():
                 identity, step = TopicIdPartition(topic.topic_id, number), steps.get(registration.leader)
                 if step is None and self._may_be_partial:

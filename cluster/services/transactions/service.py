@@ -13,7 +13,6 @@ from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRAN
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
-from ottla.cluster.services.internal_topics import INTERNAL_TOPICS
 from ottla.cluster.services.producer_transaction import VERIFY, ProducerTransaction, Verified
 from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
@@ -24,6 +23,7 @@ from ottla.errors import OttlaError
 from ottla.kraft.metadata.effective_config import broker_value
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.topic_names import OFFSETS_TOPIC
+from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.records.transactions import ProducerIdAndEpoch
 
 ID_BYTES_MAX = 1000

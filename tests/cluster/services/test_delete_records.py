@@ -7,8 +7,8 @@ import pytest
 from ottla.cluster.errors import InternalTopicError, NotLeaderOrFollowerError
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services.delete_records import DeleteRecordsService, RecordDeletion
-from ottla.cluster.services.internal_topics import INTERNAL_TOPICS
 from ottla.kraft.metadata.errors import PolicyViolationError
+from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.lab.disk import SimDisk
 from ottla.lab.loop import simulate
 from ottla.storage.errors import OffsetOutOfRangeError

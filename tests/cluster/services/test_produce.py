@@ -16,7 +16,6 @@ from ottla.cluster.errors import (
 )
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.services import failed_batches
-from ottla.cluster.services.internal_topics import INTERNAL_TOPICS
 from ottla.cluster.services.produce import (
     ACKS_ALL,
     ACKS_LEADER,
@@ -28,6 +27,7 @@ from ottla.cluster.services.produce import (
 )
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
+from ottla.kraft.metadata.topic_roles import INTERNAL_TOPICS
 from ottla.lab.loop import simulate
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
