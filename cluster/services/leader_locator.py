@@ -2,7 +2,7 @@
 
 from typing import Protocol
 
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import UnknownTopicError
 
 
@@ -23,12 +23,12 @@ class RequestForPartition(Protocol):
 class PartitionLeaderLocator:
     """The leader of a request's partition as an `RpcTarget`."""
 
-    def __init__(self, admin: AdminService) -> None:
-        self._admin = admin
+    def __init__(self, metadata_view: MetadataView) -> None:
+        self._metadata_view = metadata_view
 
     async def find(self, request: RequestForPartition) -> int:
         """Return the leader in this node's metadata, or -1 if there is none. Raises UnknownTopicError."""
-        found = self._admin.image.partition(request.topic, request.partition)
+        found = self._metadata_view.image.partition(request.topic, request.partition)
         if found is None:
             raise UnknownTopicError(f"{request.topic}-{request.partition} no longer exists")
         return found.leader

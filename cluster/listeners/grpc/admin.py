@@ -77,7 +77,7 @@ class GrpcAdmin(GrpcBackups):
         """Return brokers and topics as this node sees them. An unknown topic is only reported as nonexistent if the
         controller does not know it either.
         """
-        certain = await self._admin.look_for(name for name in request.topics if name)
+        certain = await self._admin.refresh_topics(name for name in request.topics if name)
         try:
             image = self._admin.current_image()
         except OttlaError as error:

@@ -50,7 +50,7 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
     ) -> pb.DescribeConfigsResponse:
         """Describe the settings of resources with their sources."""
         response = pb.DescribeConfigsResponse()
-        await self._admin.look_for(each.name for each in request.resources if each.type == pb.RESOURCE_TYPE_TOPIC)
+        await self._admin.refresh_topics(each.name for each in request.resources if each.type == pb.RESOURCE_TYPE_TOPIC)
         for resource in request.resources:
             response.resources.append(self._described(resource))
             # Each resource takes a third of a millisecond, and a cluster may have thousands.

@@ -22,7 +22,7 @@ from ottla.cluster.messaging.consumers.member_protocol import GroupSubscription
 from ottla.cluster.messaging.consumers.record_too_large import record_exceeds_response
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.send_budget import Reservation, SendBudget
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -69,7 +69,7 @@ class GrpcConsume:
     def __init__(
         self,
         consumers: ConsumerRegistry,
-        admin: AdminService,
+        metadata_view: MetadataView,
         authorizer: Authorizer,
         traffic: TrafficCounters,
         memory: int | None = None,
@@ -77,7 +77,7 @@ class GrpcConsume:
     ) -> None:
         """memory: bytes that the process may use, None for no limit."""
         self._consumers = consumers
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
         self._unsent = unsent or SendBudget()
@@ -125,8 +125,8 @@ class GrpcConsume:
         if bool(topics) is bool(wanted.topic_pattern):
             raise InvalidRequestError("a subscription needs either topics or a topic_pattern")
         check_group(wanted.group)
-        rights = ConsumerRights(self._authorizer, self._admin, caller, "Consume", wanted.group)
-        await check_topics(self._admin, rights, topics, wanted.topic_pattern)
+        rights = ConsumerRights(self._authorizer, self._metadata_view, caller, "Consume", wanted.group)
+        await check_topics(self._metadata_view, rights, topics, wanted.topic_pattern)
         return ConsumerOptions(
             GroupSubscription(wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS),
             latest=wanted.start == pb.START_POSITION_LATEST,

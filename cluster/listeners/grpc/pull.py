@@ -12,7 +12,7 @@ from ottla.cluster.messaging.consumers.pull_service import Acknowledge, Negative
 from ottla.cluster.messaging.consumers.pulled_group import TooManyPullsError
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
@@ -33,10 +33,10 @@ class GrpcPull:
     """Validates the requests of clients and passes them to the service."""
 
     def __init__(
-        self, pulls: PullService, admin: AdminService, authorizer: Authorizer, traffic: TrafficCounters
+        self, pulls: PullService, metadata_view: MetadataView, authorizer: Authorizer, traffic: TrafficCounters
     ) -> None:
         self._pulls = pulls
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
         self._turns = RoundLimiter()
@@ -61,8 +61,8 @@ class GrpcPull:
     async def _pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
         check_group(request.group)
         if request.topics:
-            rights = ConsumerRights(self._authorizer, self._admin, caller, "Pull", request.group)
-            await check_topics(self._admin, rights, request.topics, "")
+            rights = ConsumerRights(self._authorizer, self._metadata_view, caller, "Pull", request.group)
+            await check_topics(self._metadata_view, rights, request.topics, "")
         wait_ms = _checked_option("max_wait_ms", request.max_wait_ms, DEFAULT_WAIT_MS, WAIT_MS_MAX)
         deadline_ms = _checked_option("ack_deadline_ms", request.ack_deadline_ms, DEFAULT_DEADLINE_MS, DEADLINE_MS_MAX)
         take = Receive(

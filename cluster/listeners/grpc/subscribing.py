@@ -6,8 +6,8 @@ from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.topics import compiled
 from ottla.cluster.messaging.consumers.consumer_rights import ConsumerRights
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 
 GROUP_MAX = 200
@@ -24,7 +24,9 @@ def check_group(group: str) -> None:
         )
 
 
-async def check_topics(admin: AdminService, rights: ConsumerRights, topics: Sequence[str], pattern: str) -> None:
+async def check_topics(
+    metadata_view: MetadataView, rights: ConsumerRights, topics: Sequence[str], pattern: str
+) -> None:
     """Check that the client may consume the topics, and that they exist: with a mistyped name it would wait forever.
 
     Raises AuthorizationError, InternalTopicError, UnknownTopicError, InvalidRegularExpressionError, NotCaughtUpError.
@@ -35,8 +37,8 @@ async def check_topics(admin: AdminService, rights: ConsumerRights, topics: Sequ
         await yield_budget.pause()
         rights.require_topics((topic,))
         check_not_internal(topic)
-    certain = await admin.look_for(topics)
-    known = admin.image.topics_by_name
+    certain = await metadata_view.refresh_topics(topics)
+    known = metadata_view.image.topics_by_name
     missing = [topic for topic in topics if topic not in known]
     if pattern:
         found = compiled(pattern)

@@ -115,7 +115,7 @@ class AssignedPartitions:
                 self._records,
                 self._commits,
                 self._logs,
-                self._node.admin,
+                self._node.metadata_view,
                 self._node.join_limiter,
                 latest=self._options.latest,
             )
@@ -135,7 +135,7 @@ class AssignedPartitions:
         return is_subscribed and self._rights.may_consume(topic)
 
     def _topic(self, topic_id: UUID) -> str:
-        found = self._node.admin.image.topics_by_id.get(topic_id)
+        found = self._node.metadata_view.image.topics_by_id.get(topic_id)
         return found.name if found is not None else ""
 
     async def _run(self, worker: PartitionWorker) -> None:

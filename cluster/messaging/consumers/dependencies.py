@@ -17,8 +17,8 @@ from ottla.cluster.messaging.consumers.service_epoch import ServiceEpoch
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.peers.incarnation import Incarnation
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.fetch import FetchService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.clock import Clock
 from ottla.retries.core.key_scheduler import NEVER_MS
 
@@ -28,7 +28,7 @@ class ConsumerDependencies(NamedTuple):
 
     incarnation: Incarnation
     lease: BrokerLease
-    admin: AdminService
+    metadata_view: MetadataView
     side_topics: GroupTopics
     groups: GroupCoordinatorClient
     leaders: PartitionLeaderClient

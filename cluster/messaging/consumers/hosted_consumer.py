@@ -49,7 +49,9 @@ class HostedConsumer:
         self.records = OutstandingRecords(
             f"{node_id}-{name}", limit, memory, self.commits, self.changed, options.priorities, node.counters
         )
-        self._rights = ConsumerRights(node.authorizer, node.admin, caller, "Consume", options.subscription.group)
+        self._rights = ConsumerRights(
+            node.authorizer, node.metadata_view, caller, "Consume", options.subscription.group
+        )
         self.partitions = AssignedPartitions(
             node, options, self._rights, self.member_id, self.commits, self.records, self.changed
         )

@@ -102,7 +102,7 @@ class NodeLogReader:
 
     def _own_replica(self) -> Partition | None:
         """Return this node's replica if it is in sync."""
-        found = self._node.admin.image.partition(self._topic, self._partition)
+        found = self._node.metadata_view.image.partition(self._topic, self._partition)
         if found is None or self._node.incarnation.node_id not in found.isr:
             return None
         try:

@@ -8,10 +8,10 @@ import msgspec
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import ATTEMPT_S, PeerRpc, RpcMethod
 from ottla.cluster.security.caller import THIS_BROKER
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.delete_records import DeleteRecordsService
 from ottla.cluster.services.fetch import FetchPosition, FetchService, Isolation
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.offsets import OffsetQuery, OffsetService
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.image import MetadataImage
@@ -69,17 +69,17 @@ class PartitionLeaderClient:
 
     def __init__(
         self,
-        admin: AdminService,
+        metadata_view: MetadataView,
         fetch: FetchService,
         offsets: OffsetService,
         delete_records: DeleteRecordsService,
         peers: PeerRpc,
     ) -> None:
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._fetch = fetch
         self._offsets = offsets
         self._delete_records = delete_records
-        self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(admin))
+        self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(metadata_view))
         self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
 
     async def call(self, question: LeaderQuery) -> LeaderAnswer:

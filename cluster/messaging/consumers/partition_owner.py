@@ -6,7 +6,7 @@ from ottla.cluster.messaging.consumers.join_limiter import JoinLimiter
 from ottla.cluster.messaging.consumers.node_logs import NodeLogs
 from ottla.cluster.messaging.consumers.offset_committer import OffsetCommitter
 from ottla.cluster.messaging.consumers.outstanding_records import OutstandingRecords
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.retries.dead_letter_topic import SourcePartition
 from ottla.retries.dispatcher import Dispatcher
 from ottla.retries.partition_worker import Executor
@@ -22,7 +22,7 @@ class NodePartitionOwner:
         records: OutstandingRecords,
         commits: OffsetCommitter,
         logs: NodeLogs,
-        admin: AdminService,
+        metadata_view: MetadataView,
         join_limiter: JoinLimiter,
         *,
         latest: bool,
@@ -33,7 +33,7 @@ class NodePartitionOwner:
         self._records = records
         self._commits = commits
         self._logs = logs
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._join_limiter = join_limiter
         self._latest = latest
 
@@ -53,7 +53,7 @@ class NodePartitionOwner:
 
     async def topic_id(self) -> str:
         """Return the id of the topic, which changes when the topic is recreated."""
-        found = self._admin.image.topics_by_name.get(self._source.topic)
+        found = self._metadata_view.image.topics_by_name.get(self._source.topic)
         return str(found.topic_id) if found is not None else ""
 
     async def commit(self, position: tuple[int, str]) -> None:

@@ -25,9 +25,9 @@ from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.caller import THIS_BROKER, Caller
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator
 from ottla.cluster.services.groups import GroupService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import InvalidRequestError
@@ -115,7 +115,7 @@ class PullService:
         coordinators: Coordinators,
         groups: GroupService,
         location: CoordinatorLocator,
-        admin: AdminService,
+        metadata_view: MetadataView,
         peers: PeerRpc,
         authorizer: Authorizer,
     ) -> None:
@@ -124,7 +124,7 @@ class PullService:
         self._coordinators = coordinators
         self._handler = groups
         self._location = location
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._nodes = peers.register(PULL, self, location)
         self._groups: dict[str, PulledGroup] = {}
         self._limits: set[asyncio.Timeout] = set()
@@ -207,7 +207,7 @@ class PullService:
 
     async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
         async def attempt(_timeout_s: float) -> Sequence[str]:
-            lender = self._admin.current_image().brokers.get(node_id)
+            lender = self._metadata_view.current_image().brokers.get(node_id)
             if lender is None or lender.fenced:
                 return part.ack_ids()
             return (await self._nodes.call(node_id, part, ATTEMPT_S + ANSWER_S)).lost
@@ -263,7 +263,9 @@ class PullService:
         """Raise AuthorizationError unless the client may consume all topics of the group."""
         request = "Pull" if isinstance(asked, Receive) else "Acknowledge"
         try:
-            ConsumerRights(self._authorizer, self._admin, asked.caller, request, asked.group).require_topics(topics)
+            ConsumerRights(self._authorizer, self._metadata_view, asked.caller, request, asked.group).require_topics(
+                topics
+            )
         except AuthorizationError as error:
             if error.code is ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise

@@ -11,18 +11,18 @@ import math
 
 from ottla.cluster.errors import NotCaughtUpError
 from ottla.cluster.event_loop.retry import retry_with_backoff
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.callbacks import Callbacks
 
 
 class ServiceEpoch:
     """Starts a new epoch each time this node counts as alive again, once it has caught up with the metadata."""
 
-    def __init__(self, admin: AdminService) -> None:
+    def __init__(self, metadata_view: MetadataView) -> None:
         self.on_begin: Callbacks[()] = Callbacks()
         self.offset = -1
         """The metadata offset that a coordinator must have applied to confirm a member."""
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._number = 0
         self._services = 0
         self._serves = False
@@ -55,10 +55,10 @@ class ServiceEpoch:
             await retry_with_backoff(self._catch_up, math.inf)
             if self._serves and service == self._services:
                 self._number += 1
-                self.offset = self._admin.image.offset
+                self.offset = self._metadata_view.image.offset
                 self._begun.set()
                 self.on_begin.run()
 
     async def _catch_up(self, _timeout_s: float) -> None:
-        if not await self._admin.catch_up():
+        if not await self._metadata_view.catch_up():
             raise NotCaughtUpError("there is no controller")

@@ -124,7 +124,7 @@ class DelayService:
 
     async def check(self, topic: str, batch: bytes, due: DueTime) -> None:
         """Raise the error with which the topic's leader would refuse the batch: when it is due, it is too late to
-        report it. No other node authorizes the batch, so this also raises the error of `AdminService.confirm_acls`.
+        report it. No other node authorizes the batch, so this also raises the error of `MetadataView.confirm_acls`.
         """
         await self._admin.confirm_acls()
         if len(batch) > LARGEST_BYTES:

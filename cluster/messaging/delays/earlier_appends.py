@@ -14,8 +14,8 @@ from ottla.cluster.errors import NotCaughtUpError, ReplicasTimedOutError
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.peers.network import PeerGoneError, TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.kraft.metadata.errors import InvalidRequestError, UnknownTopicError
 from ottla.records.batch import iter_headers
@@ -51,9 +51,9 @@ FIND_APPENDS: RpcMethod[FindAppends, FoundAppends] = RpcMethod(
 class EarlierAppends:
     """Queries the leader of a partition, and answers such queries."""
 
-    def __init__(self, partitions: ServedPartitions, admin: AdminService, peers: PeerRpc) -> None:
+    def __init__(self, partitions: ServedPartitions, metadata_view: MetadataView, peers: PeerRpc) -> None:
         self._partitions = partitions
-        self._leaders = peers.register(FIND_APPENDS, self, PartitionLeaderLocator(admin))
+        self._leaders = peers.register(FIND_APPENDS, self, PartitionLeaderLocator(metadata_view))
 
     async def find(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         """Return the requests that are committed. Raises OttlaError when that is currently unknown."""

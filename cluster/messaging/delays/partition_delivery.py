@@ -21,7 +21,7 @@ from ottla.cluster.messaging.delays.reused_ids import ReusedIds
 from ottla.cluster.messaging.delays.state_machine import KNOWN_MS, DelayStateMachine, PendingDelivery
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.security.caller import THIS_BROKER
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.node_log import get_logger
@@ -51,12 +51,17 @@ class DeliveryContext:
     """The dependencies that all deliveries of a node share."""
 
     def __init__(
-        self, publish: PublishService, earlier: EarlierAppends, reused_ids: ReusedIds, admin: AdminService, clock: Clock
+        self,
+        publish: PublishService,
+        earlier: EarlierAppends,
+        reused_ids: ReusedIds,
+        metadata_view: MetadataView,
+        clock: Clock,
     ) -> None:
         self.publish = publish
         self.earlier = earlier
         self.reused_ids = reused_ids
-        self.admin = admin
+        self.metadata_view = metadata_view
         self.clock = clock
         self.sendings = asyncio.Semaphore(SENDINGS)
         self.lines = RateLimitedLogger(log)
@@ -91,7 +96,7 @@ class PartitionDelivery:
 
     def _has_leader(self) -> bool:
         """Return whether the partition has a leader, as far as known. `_send` handles deleted topics."""
-        found = self._way.admin.image.partition(*self._where)
+        found = self._way.metadata_view.image.partition(*self._where)
         return found is None or found.leader >= 0
 
     async def _send(self) -> bool:
@@ -210,14 +215,14 @@ class PartitionDelivery:
 
     async def _topic(self, kept: DelayValue) -> TopicImage | None:
         """Return the topic, or None if it was deleted. Raises OttlaError when that is unknown."""
-        admin = self._way.admin
-        if admin.image.partition(kept.topic_id, self._where.partition) is None:
+        metadata_view = self._way.metadata_view
+        if metadata_view.image.partition(kept.topic_id, self._where.partition) is None:
             # This node's metadata may be older than that of the node that accepted the records.
-            if not await admin.catch_up():
+            if not await metadata_view.catch_up():
                 raise NotCaughtUpError("no controller can confirm that their topic still exists")
-            if admin.image.partition(kept.topic_id, self._where.partition) is None:
+            if metadata_view.image.partition(kept.topic_id, self._where.partition) is None:
                 return None
-        return admin.image.topic(kept.topic_id)
+        return metadata_view.image.topic(kept.topic_id)
 
     def _done(self, sent: Sequence[PendingDelivery]) -> None:
         """Remove deliveries and mark them as finished in the log, without waiting for the commit."""

@@ -9,8 +9,8 @@ from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.publishing.repeated_requests import check_repeat
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.records.batch import parse_header
 from ottla.records.errors import InvalidRecordError
@@ -40,9 +40,9 @@ FIND_REUSED_ID: RpcMethod[FindReusedId, ReusedId] = RpcMethod(
 class ReusedIds:
     """Queries the leader of a partition, and answers such queries."""
 
-    def __init__(self, partitions: ServedPartitions, admin: AdminService, peers: PeerRpc) -> None:
+    def __init__(self, partitions: ServedPartitions, metadata_view: MetadataView, peers: PeerRpc) -> None:
         self._partitions = partitions
-        self._leaders = peers.register(FIND_REUSED_ID, self, PartitionLeaderLocator(admin))
+        self._leaders = peers.register(FIND_REUSED_ID, self, PartitionLeaderLocator(metadata_view))
 
     async def find(self, where: DelayTarget, batches: Sequence[bytes], timeout_s: float) -> ReusedId:
         """Ask the leader once. Raises OttlaError if it does not answer."""

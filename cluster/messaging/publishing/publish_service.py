@@ -24,9 +24,9 @@ from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import check_not_internal
 from ottla.cluster.services.leader_locator import PartitionLeaderLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import UnknownTopicError
 from ottla.kraft.metadata.image import MetadataImage
@@ -55,7 +55,7 @@ class PublishService:
         self,
         node_id: int,
         leader: PublishLeader,
-        admin: AdminService,
+        metadata_view: MetadataView,
         peers: PeerRpc,
         authorizer: Authorizer,
         settings: TopicSettings,
@@ -64,8 +64,8 @@ class PublishService:
         self.rounds = PublishRounds()
         self._node_id = node_id
         self._settings = settings
-        self._leaders = peers.register(PUBLISH, leader, PartitionLeaderLocator(admin))
-        self._admin = admin
+        self._leaders = peers.register(PUBLISH, leader, PartitionLeaderLocator(metadata_view))
+        self._metadata_view = metadata_view
         self._authorizer = authorizer
 
     async def partitions(self, caller: Caller, topic: str) -> int:
@@ -75,8 +75,8 @@ class PublishService:
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
-        certain = await self._admin.look_for((topic,))
-        found = self._admin.image.topics_by_name.get(topic)
+        certain = await self._metadata_view.refresh_topics((topic,))
+        found = self._metadata_view.image.topics_by_name.get(topic)
         if found is not None:
             return len(found.partitions)
         if certain:
@@ -90,7 +90,7 @@ class PublishService:
         if len(batch) <= self._max_message_bytes(topic):
             return
         # The limit may have just been raised.
-        await self._admin.catch_up()
+        await self._metadata_view.catch_up()
         if len(batch) > (limit := self._max_message_bytes(topic)):
             wanted = len(batch)
             way_out = "send fewer at a time"
@@ -104,7 +104,7 @@ class PublishService:
 
     def check_writable(self, topic: str, partition: int) -> None:
         """Raise PublishNotConfirmedError if the metadata says that a partition accepts no records now."""
-        image = self._admin.image
+        image = self._metadata_view.image
         registration = image.partition(topic, partition)
         if registration is None or registration.leader < 0:
             raise PublishNotConfirmedError(f"{topic}-{partition} has no leader")
@@ -115,7 +115,7 @@ class PublishService:
             )
 
     def _max_message_bytes(self, topic: str) -> int:
-        return self._settings.of(topic, self._admin.image).log.max_message_bytes
+        return self._settings.of(topic, self._metadata_view.image).log.max_message_bytes
 
     async def publish(
         self,

@@ -7,8 +7,8 @@ from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import PeerRpc, RpcMethod
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import TransactionCoordinatorLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.transactions.service import TransactionService
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
 from ottla.cluster.transactions.errors import TransactionalIdNotFoundError
@@ -41,18 +41,18 @@ class TransactionAdminService:
         transactions: TransactionService,
         coordinators: TransactionCoordinators,
         location: TransactionCoordinatorLocator,
-        admin: AdminService,
+        metadata_view: MetadataView,
         rpc: PeerRpc,
     ) -> None:
         self._transactions = transactions
         self._coordinators = coordinators
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._requests = rpc.register(TRANSACTION_ADMIN, self, location)
         self.on_audit_event: Callbacks[AuditEvent] = Callbacks()
 
     async def list_transactions(self, caller: Caller) -> dict[str, TransactionMetadata]:
         """Return the ids of this node. Fails if the lists of all nodes together would be incomplete."""
-        topic = self._admin.image.topic(TRANSACTIONS_TOPIC)
+        topic = self._metadata_view.image.topic(TRANSACTIONS_TOPIC)
         for number, registration in topic.partitions.items() if topic else ():
             if registration.leader < 0:
                 raise CoordinatorNotAvailableError(f"{TRANSACTIONS_TOPIC}-{number} has no leader: start its replicas")
@@ -72,7 +72,10 @@ class TransactionAdminService:
 
     async def _ask_coordinator(self, request: AdminRequest) -> TransactionMetadata:
         # Looking for the coordinator would create the topic.
-        if await self._admin.look_for([TRANSACTIONS_TOPIC]) and self._admin.image.topic(TRANSACTIONS_TOPIC) is None:
+        if (
+            await self._metadata_view.refresh_topics([TRANSACTIONS_TOPIC])
+            and self._metadata_view.image.topic(TRANSACTIONS_TOPIC) is None
+        ):
             raise TransactionalIdNotFoundError(f"there is no transactional id {request.key!r}, nor any other")
         return await self._requests.call_target(request, TIMEOUT_S)
 

@@ -19,7 +19,7 @@ from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.produce import Produced, ProduceService
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.transactions.coordinator import Decision
@@ -137,10 +137,10 @@ class MarkerSender:
     """Completes the prepared transactions of this broker's coordinators."""
 
     def __init__(
-        self, coordinators: TransactionCoordinators, writer: MarkerWriter, admin: AdminService, rpc: PeerRpc
+        self, coordinators: TransactionCoordinators, writer: MarkerWriter, metadata_view: MetadataView, rpc: PeerRpc
     ) -> None:
         self._coordinators = coordinators
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._leaders = rpc.register(WRITE_MARKERS, writer)
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._attempts = asyncio.Semaphore(MAX_CONCURRENT_TRANSACTIONS)
@@ -191,12 +191,15 @@ class MarkerSender:
 
     async def _by_leader(self, partitions: set[TopicPartition]) -> dict[int, list[MarkerTarget]]:
         """Group the partitions that still exist. An unknown one may be new, so the controller is asked first."""
-        image = self._admin.image
-        if any(image.partition(*partition) is None for partition in partitions) and not await self._admin.catch_up():
+        image = self._metadata_view.image
+        if (
+            any(image.partition(*partition) is None for partition in partitions)
+            and not await self._metadata_view.catch_up()
+        ):
             raise NotCaughtUpError("a partition is unknown, and no controller confirms that it was deleted")
         leaders: dict[int, list[MarkerTarget]] = {}
         for topic, index in sorted(partitions):
-            if (registration := self._admin.image.partition(topic, index)) is not None:
+            if (registration := self._metadata_view.image.partition(topic, index)) is not None:
                 leaders.setdefault(registration.leader, []).append(
                     MarkerTarget(topic, index, registration.leader_epoch)
                 )

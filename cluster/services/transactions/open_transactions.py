@@ -22,7 +22,7 @@ from ottla.cluster.replication.partition import Partition
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import TOPIC, TRANSACTIONAL_ID
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.served_partitions import ServedPartitions
 from ottla.cluster.services.transactions.markers import MarkerWriter
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
@@ -89,7 +89,7 @@ class OpenTransactionService:
         coordinators: TransactionCoordinators,
         groups: Coordinators,
         markers: MarkerWriter,
-        admin: AdminService,
+        metadata_view: MetadataView,
         rpc: PeerRpc,
         clock: Clock,
         authorizer: Authorizer,
@@ -99,7 +99,7 @@ class OpenTransactionService:
         self._coordinators = coordinators
         self._groups = groups
         self._markers = markers
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._clock = clock
         self._authorizer = authorizer
         self._nodes = rpc.register(FIND_IDS, self)
@@ -107,7 +107,7 @@ class OpenTransactionService:
     async def find_hanging(self, caller: Caller) -> list[OpenTransaction]:
         """Return the hanging transactions. Raises a retriable OttlaError if any transaction cannot be judged."""
         transactions = []
-        async for topic, index, registration in in_slices(self._admin.image.partitions()):
+        async for topic, index, registration in in_slices(self._metadata_view.image.partitions()):
             if registration.leader == self._node_id:
                 partition = self._led(topic.name, index)
                 producer_ids = in_slices(list(partition.log.open_transactions))
@@ -206,9 +206,9 @@ class OpenTransactionService:
         self, producers: Sequence[PartitionProducer]
     ) -> tuple[dict[PartitionProducer, tuple[str, int]], OttlaError | None]:
         """Return the ids with their ages, and why some may be missing."""
-        if not await self._admin.catch_up():
+        if not await self._metadata_view.catch_up():
             return {}, NotCaughtUpError("no controller confirms which transaction coordinators exist: try again")
-        topic, request = self._admin.image.topic(TRANSACTIONS_TOPIC), FindTransactionalIds(producers)
+        topic, request = self._metadata_view.image.topic(TRANSACTIONS_TOPIC), FindTransactionalIds(producers)
         partitions = topic.partitions if topic else {}
         leaders = sorted({registration.leader for registration in partitions.values()})
         replies = await asyncio.gather(*(self._nodes.call_or_none(leader, request, ATTEMPT_S) for leader in leaders))

@@ -11,8 +11,8 @@ from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.security.authorization.authorizer import AuthorizationError, Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC, TRANSACTIONAL_ID
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.coordinator_locator import CoordinatorLocator, TransactionCoordinatorLocator
+from ottla.cluster.services.metadata_view import MetadataView
 from ottla.cluster.services.producer_transaction import VERIFY, ProducerTransaction, Verified
 from ottla.cluster.transactions.coordinator import PUBLISH_PREFIX
 from ottla.cluster.transactions.coordinators import TransactionCoordinators
@@ -41,14 +41,14 @@ class TransactionService:
         coordinators: TransactionCoordinators,
         location: TransactionCoordinatorLocator,
         group_location: CoordinatorLocator,
-        admin: AdminService,
+        metadata_view: MetadataView,
         rpc: PeerRpc,
         authorizer: Authorizer,
     ) -> None:
         self._coordinators = coordinators
         self._location = location
         self._group_location = group_location
-        self._admin = admin
+        self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._verifications = rpc.register(VERIFY, self, location)
 
@@ -63,7 +63,7 @@ class TransactionService:
         """Fence earlier producers with this id, abort their transaction, and return the new producer id and epoch."""
         self._check_id(caller, "InitProducerId", transactional_id)
         await self._location.require_level()
-        limit_ms = broker_value(self._admin.own_settings_layers(), "transaction.max.timeout.ms")
+        limit_ms = broker_value(self._metadata_view.own_settings_layers(), "transaction.max.timeout.ms")
         if not 0 < timeout_ms <= limit_ms:
             raise InvalidTransactionTimeoutError(
                 f"a transaction timeout of {timeout_ms} ms: use 1 to {limit_ms}, or raise transaction.max.timeout.ms"
@@ -87,7 +87,7 @@ class TransactionService:
             return error.with_traceback(None)
         if topic in INTERNAL_TOPICS:
             return AuthorizationError(TOPIC, f"{topic} {INTERNAL_TOPICS[topic]}")
-        if self._admin.image.partition(topic, index) is None:
+        if self._metadata_view.image.partition(topic, index) is None:
             return UnknownTopicOrPartitionError(f"there is no partition {topic}-{index}")
         return None
 

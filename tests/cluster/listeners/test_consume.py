@@ -93,12 +93,12 @@ def serve(*clients: Client, stirs: bool = True) -> list[Idle]:
         opened.append(Idle(rounds))
         return opened[-1]
 
-    async def look_for(_topics: object) -> bool:
+    async def refresh_topics(_topics: object) -> bool:
         return True
 
     async def run() -> None:
         image = SimpleNamespace(topics_by_name={"t": None})
-        node: Any = SimpleNamespace(open=open_one, image=image, look_for=look_for)
+        node: Any = SimpleNamespace(open=open_one, image=image, refresh_topics=refresh_topics)
         consume = GrpcConsume(node, node, AllowAll(), TrafficCounters())
 
         async def hold(client: Any) -> None:

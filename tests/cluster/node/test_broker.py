@@ -83,14 +83,14 @@ def test_a_node_asks_the_controller_before_it_says_that_a_topic_is_not_there() -
         wanted = CreateTopics(topics=(NewTopic(name="new", partitions=1, replication_factor=1),))
         await broker_of(cluster, first).admin.change(ANYBODY, wanted, 5.0)
         assert "new" not in behind.image.topics_by_name
-        assert await behind.admin.look_for(["new"])
+        assert await behind.admin.refresh_topics(["new"])
         assert "new" in behind.image.topics_by_name
-        assert await behind.admin.look_for(["none"])
+        assert await behind.admin.refresh_topics(["none"])
         for node in cluster.nodes:
             if node.node_id != behind.node_id:
                 cluster.cut(node.node_id, behind.node_id)
-        assert await behind.admin.look_for(["new"])
-        assert not await behind.admin.look_for(["none"])
+        assert await behind.admin.refresh_topics(["new"])
+        assert not await behind.admin.refresh_topics(["none"])
 
     run(work)
 

@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.event_loop import yield_budget
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.request_splitting import A_PART
 from ottla.common.interleaving import INTERLEAVING
@@ -34,7 +35,7 @@ class Controller:
 
 def change(request: ControllerRequest) -> tuple[Reply, list[int]]:
     controller = Controller()
-    admin = AdminService(1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None)  # type: ignore[arg-type]
+    admin = AdminService(1, controller, lambda: EMPTY_IMAGE, {}, lambda: True, None, authorizer=AllowAll())  # type: ignore[arg-type]
     return simulate(admin.change(ANYBODY, request, None)), controller.asked
 
 
@@ -78,7 +79,7 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
         other = asyncio.create_task(somebody_else())
         early: Any = NotesTurns()
         nothing: Any = None
-        admin = AdminService(1, early, nothing, {}, nothing, nothing)
+        admin = AdminService(1, early, nothing, {}, nothing, nothing, authorizer=AllowAll())
         await admin.change(ANYBODY, topics(10 * A_PART), None)
         other.cancel()
 

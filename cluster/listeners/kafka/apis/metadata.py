@@ -75,7 +75,7 @@ class KafkaMetadata:
         if not request.allow_auto_topic_creation:
             # Such clients may ask for a topic that another node has just created. Other clients repeat the request
             # until it exists.
-            await self._admin.look_for(each.name for each in wanted or () if each.name)
+            await self._admin.refresh_topics(each.name for each in wanted or () if each.name)
         # Use the image from before the creation: a new topic is included in the next response, as with Kafka. Its
         # leaders may need a moment to learn that they lead, and a producer with acks=0 would lose records until then.
         image = self._admin.advertised_metadata.image

@@ -41,7 +41,7 @@ class Leaders:
 def remote_reader(leaders: Leaders, start: int) -> NodeLogReader:
     """Return a reader for a partition of which this node has no replica."""
     image = SimpleNamespace(partition=lambda *_: None)
-    node: Any = SimpleNamespace(leaders=leaders, admin=SimpleNamespace(image=image), lines=None)
+    node: Any = SimpleNamespace(leaders=leaders, metadata_view=SimpleNamespace(image=image), lines=None)
     return NodeLogReader(node, "t", 0, start)
 
 
@@ -82,7 +82,7 @@ class Node:
         self.timetable = CoarseTimers()
         self.lines = None
         self.incarnation = SimpleNamespace(node_id=1)
-        self.admin = SimpleNamespace(image=SimpleNamespace(partition=lambda *_: self))
+        self.metadata_view = SimpleNamespace(image=SimpleNamespace(partition=lambda *_: self))
         self.leaders = SimpleNamespace(call=self.call)
         self.fetch = SimpleNamespace(partition=lambda *_: self.replica, read=self.read)
 

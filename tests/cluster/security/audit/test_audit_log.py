@@ -15,6 +15,7 @@ from ottla.cluster.security.audit.changes import change_events
 from ottla.cluster.security.audit.events import AuditEvent, AuditKind
 from ottla.cluster.security.audit.file_sink import AuditFile
 from ottla.cluster.security.authentication.passwords import password_changes
+from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.security.caller import THIS_BROKER
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.internal_topics import AUDIT_WRITER, check_not_internal
@@ -115,7 +116,9 @@ def test_only_accepted_changes_are_logged() -> None:
 
 async def test_a_cancelled_change_is_logged_without_its_values() -> None:
     nothing: Any = None
-    admin = AdminService(1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing)
+    admin = AdminService(
+            1, Mock(call=lambda *_: asyncio.Event().wait()), nothing, {}, nothing, nothing, authorizer=AllowAll()
+        )
     events: list[AuditEvent] = []
     admin.on_change.add(lambda *change: events.extend(change_events(*change)))
     request = AlterConfigs(changes=(ConfigChange(resource=ORDERS, set={"ssl.key.password": "canary"}),))
