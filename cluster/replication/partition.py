@@ -24,7 +24,7 @@ from ottla.records import stream
 from ottla.records.batch import batch_without_records
 from ottla.records.buffer import Buffer
 from ottla.storage.append_times import AppendTimes
-from ottla.storage.disk_reads import BLOCKING, DiskReads
+from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import LogOfflineError, OffsetOutOfRangeError, TooManyFilesError
 from ottla.storage.log_append import AppendInfo, LeaderAppend, MarkerAppend
 from ottla.storage.log_truncation import TruncationPlan
@@ -373,13 +373,7 @@ class Partition:
         return self._waiters.add_waiter(appended.end_offset)
 
     def read_to_high_watermark(
-        self,
-        offset: int,
-        max_bytes: int,
-        *,
-        min_one_batch: bool = True,
-        only_stable: bool = False,
-        reads: DiskReads = BLOCKING,
+        self, offset: int, max_bytes: int, *, min_one_batch: bool = True, only_stable: bool = False, reads: DiskReads
     ) -> LogRead:
         """Read whole batches below the high watermark, or with `only_stable` below the last stable offset.
 
@@ -412,7 +406,7 @@ class Partition:
         return read
 
     def read(
-        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads = BLOCKING
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads
     ) -> LogRead:
         """Read whole batches below `end_offset`, committed or not.
 

@@ -25,7 +25,7 @@ from ottla.object_store.store import ObjectStoreError
 from ottla.records.batch import iter_headers
 from ottla.records.stream import end_offset, without_empty_batches
 from ottla.records.transactions import AbortedBatches, AbortedTransaction
-from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
+from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import NotCachedError
 
 EMPTY = memoryview(b"")
@@ -141,7 +141,7 @@ class FetchService:
         *,
         min_one_batch: bool = True,
         reader: FetchClient = FROM_LEADER,
-        reads: DiskReads = BLOCKING,
+        reads: DiskReads,
     ) -> Fetched:
         """Read one partition without waiting. With `min_one_batch` it returns the first batch even above the limit.
         Errors are returned, not raised. reads: from `read_without_blocking`.

@@ -12,6 +12,7 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.subscriptions import FetchSubscriptions, PartitionUpdate
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
+from ottla.storage.disk_reads import BLOCKING
 from tests.simulation.brokers import TOPIC, leader_of
 from tests.support.callers import ANYBODY
 
@@ -81,7 +82,7 @@ class Subscriber:
 
     async def _check_nothing_missed(self, broker: Broker, subscriptions: FetchSubscriptions) -> None:
         request = FetchPosition(TOPIC, self._partition, self._offset, -1, MAX_BYTES)
-        found = broker.fetch.read(ANYBODY, request, MAX_BYTES)
+        found = broker.fetch.read(ANYBODY, request, MAX_BYTES, reads=BLOCKING)
         if found.error is None and found.pending is None and not len(found.batches):
             return
         await asyncio.sleep(LATE_S)

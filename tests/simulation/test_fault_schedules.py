@@ -13,6 +13,7 @@ from ottla.errors import OttlaError
 from ottla.lab.faults import CutLinks, both_ways
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
+from ottla.storage.disk_reads import BLOCKING
 from tests.simulation.brokers import TOPIC, create_topic, leader_id
 from tests.simulation.chaos import run_scenario, scheduled
 from tests.simulation.one_partition import batch, new_isr, produce, retain, start
@@ -121,7 +122,7 @@ async def test_a_leader_cut_from_the_others_never_acknowledges_again() -> None:
             with pytest.raises(NotLeaderOrFollowerError):
                 await produce(old, ACKS_LEADER, 0.1)
             assert isinstance(
-                old.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).error,
+                old.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20, reads=BLOCKING).error,
                 NotLeaderOrFollowerError,
             )
         await asyncio.sleep(0.05)
@@ -183,7 +184,7 @@ async def test_a_leader_whose_log_cannot_be_synced_is_replaced_and_comes_back_af
     new = cluster.node(leader_id(cluster) or 0).broker
     assert new is not None
     await produce(new, ACKS_ALL, 1.0)
-    assert new.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20).high_watermark >= 2
+    assert new.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20, reads=BLOCKING).high_watermark >= 2
     assert new.image.brokers[old_id].fenced, "until the operator restarts it"
     await node.cut_power()
     node.disk.failing = None

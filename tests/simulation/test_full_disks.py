@@ -10,6 +10,7 @@ from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError
 from tests.simulation import one_partition
 from tests.simulation.brokers import TOPIC, leader_id
@@ -81,7 +82,7 @@ async def test_when_all_disks_are_full_the_leader_refuses_reads_on_and_recovers(
         await produce(broker, ACKS_ALL, 1.0)
     assert raised.value.retriable
     assert broker.partitions.serve(TOPIC, 0).log.log_end_offset == end
-    found = broker.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20)
+    found = broker.fetch.read(ANYBODY, FetchPosition(TOPIC, 0, 0, -1, 1 << 20), 1 << 20, reads=BLOCKING)
     assert found.next_offset == 1
     await retain(cluster, 7_200_000)
     for each in cluster.nodes:

@@ -12,6 +12,7 @@ from ottla.cluster.replication.partition_state import FollowerState
 from ottla.cluster.services.fetch import FetchClient, Fetched, FetchPosition, FetchService
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import OffsetOutOfRangeError
 from tests.simulation.chaos import random_faults, run_scenario
 from tests.support.callers import ANYBODY
@@ -64,7 +65,9 @@ async def test_a_consumer_is_not_sent_to_a_follower_that_has_deleted_its_offset(
     def read_from(offset: int) -> int:
         reader = FetchClient(any_replica=True, near=lambda node: node == follower_id)
         position = FetchPosition("t", 0, offset, -1, 1000)
-        return FetchService(leader.partitions).read(ANYBODY, position, 1000, reader=reader).read_from
+        return (
+                FetchService(leader.partitions).read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING).read_from
+            )
 
     await until(lambda: cluster.is_whole() and read_from(1) == follower_id, 30, "the follower's return")
     assert read_from(0) == -1

@@ -14,6 +14,7 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.lab.loop import simulate
 from ottla.records.stream import decode_batches
 from ottla.storage.compaction.compactor import NOTHING, CompactionResult
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers import request_ids
 from tests.cluster.replication.replicas import flush, lead, replica
@@ -55,7 +56,7 @@ def values(partition: Partition) -> list[bytes | None]:
     found = []
     offset = partition.log.local_start_offset
     while offset < partition.log.log_end_offset:
-        data = partition.read_to_high_watermark(offset, 1 << 20)
+        data = partition.read_to_high_watermark(offset, 1 << 20, reads=BLOCKING)
         found += [record.value for record in decode_batches(data.batches)]
         offset = data.next_offset
     return found

@@ -10,6 +10,7 @@ from ottla.cluster.replication.log_results import Appended
 from ottla.cluster.replication.partition import Partition
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogOfflineError, OffsetOutOfRangeError
 from tests.cluster.replication.replicas import append, disk, flush, lead, replica
 from tests.storage.batches import NOW_MS, batch
@@ -193,7 +194,7 @@ def test_readers_see_what_is_committed_and_no_more() -> None:
     append(partition, b"a")
     append(partition, b"b")
     ack(partition, 1)
-    assert partition.read_to_high_watermark(0, 1 << 20).next_offset == 1
+    assert partition.read_to_high_watermark(0, 1 << 20, reads=BLOCKING).next_offset == 1
 
 
 def test_between_the_high_watermark_and_the_log_end_there_is_nothing_yet_and_no_error() -> None:
@@ -201,9 +202,9 @@ def test_between_the_high_watermark_and_the_log_end_there_is_nothing_yet_and_no_
     partition = replica(1)
     lead(partition, 1)
     append(partition, b"a", b"b")
-    assert tuple(partition.read_to_high_watermark(2, 1 << 20)) == (b"", 2)
+    assert tuple(partition.read_to_high_watermark(2, 1 << 20, reads=BLOCKING)) == (b"", 2)
     with pytest.raises(OffsetOutOfRangeError):
-        partition.read_to_high_watermark(3, 1 << 20)
+        partition.read_to_high_watermark(3, 1 << 20, reads=BLOCKING)
 
 
 def test_an_io_error_ends_the_leadership_and_is_told_once() -> None:
@@ -235,7 +236,7 @@ def test_a_full_disk_is_no_reason_to_go_offline() -> None:
     assert raised.value.retriable
     full.fail_writes = 0
     assert guard.full
-    assert partition.read_to_high_watermark(0, 1 << 20).next_offset == 1
+    assert partition.read_to_high_watermark(0, 1 << 20, reads=BLOCKING).next_offset == 1
     guard.check_free_space()
     assert put(partition, batch()).base_offset == 1
 

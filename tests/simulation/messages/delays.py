@@ -19,6 +19,7 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.stream import decode_batches
+from ottla.storage.disk_reads import BLOCKING
 from ottla.v1 import log_pb2
 from ottla.v1 import messaging_pb2 as pb
 from tests.simulation.brokers import TOPIC, call
@@ -138,7 +139,7 @@ def committed(cluster: SimCluster) -> list[Entry]:
         best = max(replicas, key=lambda each: each.high_watermark)
         offset = best.log.local_start_offset
         while offset < best.high_watermark:
-            read = best.read(offset, 1 << 20, end_offset=best.high_watermark)
+            read = best.read(offset, 1 << 20, end_offset=best.high_watermark, reads=BLOCKING)
             found += (
                 Entry((each.value or b"").decode(), each.timestamp_ms, number) for each in decode_batches(read.batches)
             )

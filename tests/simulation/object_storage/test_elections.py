@@ -11,6 +11,7 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_cluster import until
 from ottla.object_store.store import ObjectStoreError
+from ottla.storage.disk_reads import BLOCKING
 from tests.simulation.brokers import TOPIC
 from tests.simulation.lost_metadata.operator import LostMetadata
 from tests.simulation.object_storage.backed_up import (
@@ -99,9 +100,13 @@ async def test_a_follower_with_old_metadata_lets_no_reader_skip_uploaded_records
         await until(lambda: len(cluster.replica().leader().isr) == 2, LIMIT_S, "the old leader")
         follower = next(broker for broker in cluster.brokers() if broker.node_id == 1)
         position, reader = FetchPosition(TOPIC, 0, 0, -1, 1000), FetchClient(any_replica=True)
-        assert not isinstance(follower.fetch.read(ANYBODY, position, 1000, reader=reader).error, ReplicaBehindError)
+        assert not isinstance(
+            follower.fetch.read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING).error, ReplicaBehindError
+        )
         cluster.replica(broker=follower).remote = before
-        assert isinstance(follower.fetch.read(ANYBODY, position, 1000, reader=reader).error, ReplicaBehindError)
+        assert isinstance(
+            follower.fetch.read(ANYBODY, position, 1000, reader=reader, reads=BLOCKING).error, ReplicaBehindError
+        )
 
 
 async def lose_metadata(cluster: BackedUpCluster, known: int) -> None:

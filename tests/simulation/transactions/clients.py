@@ -16,6 +16,7 @@ from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.storage.disk_reads import BLOCKING
 from ottla.wire.messages.offset_commit import (
     OffsetCommitRequest,
     OffsetCommitRequestPartition,
@@ -64,7 +65,7 @@ class TransactionCluster(SimCluster):
     ) -> Fetched:
         position = FetchPosition(TOPIC, partition, offset, -1, 1 << 20)
         return (broker or self.leader(TOPIC, partition)).fetch.read(
-            ANYBODY, position, 1 << 20, reader=FetchClient(True, None, isolation)
+            ANYBODY, position, 1 << 20, reader=FetchClient(True, None, isolation), reads=BLOCKING
         )
 
     def values(self, broker: Broker | None = None) -> list[str]:
