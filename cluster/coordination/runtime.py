@@ -27,6 +27,19 @@ log = get_logger("coordination")
 RELOAD_PAUSE_S = 0.25
 
 
+class CoordinatorService(Protocol):
+    """All coordinators of one kind on a broker, such as those of groups. Each kind has its `CoordinatorRuntime`."""
+
+    async def run_coordinators(self) -> None:
+        """Load new shards and do the periodic work until cancelled."""
+
+    def roles_changed(self, image: MetadataImage) -> None:
+        """Open and close shards after the replicas have taken the roles in an image."""
+
+    def lease_ended(self) -> None:
+        """Close all shards, because another broker may lead their partitions by now."""
+
+
 class StateMachineFactory(Protocol[MachineT_co]):
     """Creates the state machines that a runtime coordinates."""
 

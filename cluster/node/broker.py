@@ -5,11 +5,9 @@ simulator runs this same class (docs/ARCHITECTURE.md). `Lifecycle` starts and st
 """
 
 import random
-from collections.abc import Callable
-from typing import NamedTuple
 
-from ottla.cluster.clocks.cluster_clock import ClusterClock, EarliestClock, SystemClock
-from ottla.cluster.counters import NodeCounters
+from ottla.cluster.clocks.cluster_clock import ClusterClock, EarliestClock
+from ottla.cluster.coordination.runtime import CoordinatorService
 from ottla.cluster.event_loop.coarse_timers import CoarseTimers
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
 from ottla.cluster.failover.broker_lease import BrokerLease
@@ -51,11 +49,11 @@ from ottla.cluster.messaging.publishing.publish_leader import PublishLeader
 from ottla.cluster.messaging.publishing.publish_service import PublishService
 from ottla.cluster.metrics.cluster_facts import ClusterCollector
 from ottla.cluster.metrics.reports import Reporter
+from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.object_storage.dependencies import StorageDependencies
 from ottla.cluster.object_storage.service import ObjectStorageService
 from ottla.cluster.peers.address_book import AddressBook
 from ottla.cluster.peers.incarnation import Incarnation
-from ottla.cluster.peers.network import PeerNetwork
 from ottla.cluster.peers.raft_links import RaftLinks
 from ottla.cluster.peers.rpc import PeerRpc
 from ottla.cluster.repair.repairs import Repairs
@@ -98,8 +96,6 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import QuorumController
 from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.store import RaftStore
-from ottla.object_store.store import ObjectStore
-from ottla.storage.disk import Disk
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import LogDirectory
 
@@ -108,18 +104,6 @@ log = get_logger("broker")
 FOLDER_ID_BYTES = 16
 LONGEST_MAX_WAIT_MS = 1500
 """The longest time, including jitter, that a voter waits for a leader whose heartbeats are late."""
-
-
-class BrokerEnvironment(NamedTuple):
-    """The external dependencies of a broker, and its counters."""
-
-    disk: Disk
-    network: PeerNetwork
-    rng: random.Random
-    wall_clock: SystemClock
-    counters: NodeCounters
-    open_store: Callable[[str], ObjectStore] | None = None
-    """Replaces real buckets and folders."""
 
 
 class Broker:
@@ -156,6 +140,11 @@ class Broker:
         self._make_publishing()
         self._make_deliveries()
         self._make_reporting()
+        self.coordinator_services: list[CoordinatorService] = [
+            self.coordinators,
+            self.delays,
+            self.transaction_coordinators,
+        ]
         self._connect()
 
     @classmethod
@@ -463,7 +452,11 @@ class Broker:
         self.survey = ClusterCollector(self.reporter, self.rpc, self.metadata, self.clock)
 
     def _connect(self) -> None:
-        """Connect events to their handlers. The order matters."""
+        """Connect events to their handlers, which run in this order.
+
+        Replicas take their roles before the requests that wait for a leader are woken. Coordinators open and close
+        their shards before `pulls` asks for them, and before the replicas fail the appends that the shards wait for.
+        """
         self.controller.on_deposed.add(self.lease.deposed)
         self.lease.is_only_voter = self.controller.is_only_voter
         self.lease.has_damage = self.repairs.has_damage
@@ -475,18 +468,15 @@ class Broker:
         self.metadata.on_change.add(self.follower.metadata_changed)
         self.metadata.on_change.add(self.leader_liveness.metadata_changed)
         self.metadata.on_change.add(self.publish.abandon_old_leaders)
-        self.follower.on_roles.add(self.coordinators.roles_changed)
+        for service in self.coordinator_services:
+            self.follower.on_roles.add(service.roles_changed)
+            self.lease.on_end.add(service.lease_ended)
         self.follower.on_roles.add(self.object_storage.roles_changed)
         self.follower.on_roles.add(self.pulls.roles_changed)
         self.coordinators.on_heartbeats_needed.add(self.member_notifier.wake_members)
-        self.follower.on_roles.add(self.delay_leader.runtime.roles_changed)
-        self.follower.on_roles.add(self.transaction_coordinators.runtime.roles_changed)
         self.clock.on_compared.add(self.housekeeping.correct_times)
         self.lease.on_registration.add(self.replicas.registered_again)
         self.lease.on_begin.add(self.follower.lease_began)
-        self.lease.on_end.add(self.coordinators.lease_ended)
-        self.lease.on_end.add(self.delay_leader.runtime.lease_ended)
-        self.lease.on_end.add(self.transaction_coordinators.runtime.lease_ended)
         self.lease.on_end.add(self.replicas.lease_ended)
         self.lease.on_service.add(self.deliveries.service_changed)
         self.driver.on_shortage.add(self.lease.cannot_follow)

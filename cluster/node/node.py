@@ -33,7 +33,8 @@ from ottla.cluster.listeners.http.server import HttpListener
 from ottla.cluster.listeners.kafka.apis.table import KafkaServices, dispatcher
 from ottla.cluster.listeners.kafka.server import KafkaLimits, KafkaListener
 from ottla.cluster.node.access.security_removal import record_access_controls, refuse_security_removal
-from ottla.cluster.node.broker import Broker, BrokerEnvironment
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.http_endpoints import HttpEndpoints
 from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.node.node_access import NodeAccess

@@ -25,6 +25,7 @@ from ottla.cluster.transactions.requests import ExpireIds
 from ottla.common.clock import Clock
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.storage.producers.errors import ConcurrentTransactionsError
 
@@ -81,6 +82,14 @@ class TransactionCoordinators:
                 await asyncio.sleep(EXPIRY_CHECK_S)
                 for shard in self.runtime.served():
                     await self._expire_ids(shard)
+
+    def roles_changed(self, image: MetadataImage) -> None:
+        """Open and close shards after the replicas have taken the roles in an image."""
+        self.runtime.roles_changed(image)
+
+    def lease_ended(self) -> None:
+        """Close all shards."""
+        self.runtime.lease_ended()
 
     async def _expire_ids(self, shard: TransactionShard) -> None:
         request, expired = ExpireIds(self._config.value("transactional.id.expiration.ms")), IDS_PER_STEP

@@ -7,7 +7,8 @@ from typing import Any, cast
 
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.counters import NodeCounters
-from ottla.cluster.node.broker import Broker, BrokerEnvironment
+from ottla.cluster.node.broker import Broker
+from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.lifecycle import Lifecycle
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint

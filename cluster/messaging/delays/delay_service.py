@@ -30,6 +30,7 @@ from ottla.common.clock import Clock
 from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.errors import OttlaError
 from ottla.kraft.metadata.errors import Refusal, UnknownTopicError
+from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import DELAYS_TOPIC
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.errors import BatchTooLargeError
@@ -105,12 +106,20 @@ class DelayService:
         self._own_topic = InternalTopic(admin, DELAYS_TOPIC, PARTITIONS, configs)
         self._wanted = asyncio.Event()
 
-    async def run_delay_service(self) -> None:
+    async def run_coordinators(self) -> None:
         """Store and deliver until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._leader.runtime.run_shards())
             tasks.create_task(self._deliverer.send_due_records())
             tasks.create_task(self._make_topic())
+
+    def roles_changed(self, image: MetadataImage) -> None:
+        """Open and close shards after the replicas have taken the roles in an image."""
+        self._leader.runtime.roles_changed(image)
+
+    def lease_ended(self) -> None:
+        """Close all shards."""
+        self._leader.runtime.lease_ended()
 
     async def _make_topic(self) -> None:
         """Create the internal topic in the background, so that requests with short timeouts do not interrupt it."""
