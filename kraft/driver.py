@@ -33,7 +33,7 @@ log = get_logger("raft")
 # The maximum number of queued incoming messages. Further ones are dropped: Raft repeats those that matter.
 INBOX_MESSAGES = 4096
 # The number of messages processed before the clock and the outboxes are checked again.
-STEPS_PER_TURN = 256
+MESSAGES_PER_STEP = 256
 
 
 class RaftStorageError(OttlaError):
@@ -75,8 +75,11 @@ class RaftDriver:
         rng: Random,
         snapshot_log_bytes: int = 4 << 20,
     ) -> None:
-        """initial_membership: the members while the log names none. snapshot_log_bytes: a snapshot is
-        taken after this many bytes of applied entries."""
+        """Restore the node from its store.
+
+        `initial_membership` applies while the log names no members. A snapshot is taken whenever entries of
+        `snapshot_log_bytes` have been applied.
+        """
         self._loop = asyncio.get_running_loop()
         self._config = config
         self._store = store
@@ -96,18 +99,18 @@ class RaftDriver:
         self._snapshot_log_bytes = snapshot_log_bytes
         self._node = RaftNode(config, store.restored(), initial_membership, now_ms=self._now_ms(), rng=rng)
         self._inbox: deque[AnyMessage] = deque()
-        self._gone_peers: dict[int, None] = {}
+        self._unreachable_peers: dict[int, None] = {}
         self._wake = asyncio.Event()
         self._stopping = False
         self._stopped: str | None = None
         # Messages that wait for the Persist with this sequence.
-        self._late: deque[tuple[int, tuple[AnyMessage, ...]]] = deque()
+        self._after_persist: deque[tuple[int, tuple[AnyMessage, ...]]] = deque()
         self._handed_sequence = 0
         self._reported_sequence = 0
         self._shortages = 0
         self._proposals = Proposals()
         self._reads = PendingReads()
-        self._give_up_at_ms: int | None = None
+        self._proposals_deadline_ms: int | None = None
         self._avoided: Container[int] = ()
         self._bytes_since_snapshot = 0
         self._membership: Membership | None = None
@@ -152,7 +155,7 @@ class RaftDriver:
 
         Repeat the call while the process stays gone, because a message that was still in transit cancels the hint.
         """
-        self._gone_peers[node_id] = None
+        self._unreachable_peers[node_id] = None
         self._wake.set()
 
     def propose(self, commands: Sequence[bytes]) -> Awaitable[int]:
@@ -195,7 +198,7 @@ class RaftDriver:
         """
         self._check_running()
         now_ms = self._now_ms()
-        self._node.transfer_leadership(self._furthest_voter() if target is None else target, now_ms)
+        self._node.transfer_leadership(self._best_successor() if target is None else target, now_ms)
         self._wake.set()
 
     def give_up_leadership(self) -> None:
@@ -205,18 +208,19 @@ class RaftDriver:
         if self._node.role is Role.LEADER:
             with suppress(ProposalRefusedError):
                 # A transfer is under way already.
-                self._node.transfer_leadership(self._furthest_voter(), self._now_ms())
+                self._node.transfer_leadership(self._best_successor(), self._now_ms())
             self._wake.set()
 
     def avoid_as_leaders(self, node_ids: Container[int]) -> None:
         """Let a transfer of leadership without a target choose these voters only if no other one answers."""
         self._avoided = node_ids
 
-    def _furthest_voter(self) -> int:
+    def _best_successor(self) -> int:
+        """Return the most up-to-date voter, preferring those that answer and are not avoided; or else this node."""
         status = self._node.status()
         voters = {member.node_id for member in status.members if member.voter}
         answered_since_ms = self._now_ms() - self._config.election_timeout_ms
-        reached = [
+        ranking = [
             (
                 follower.node_id not in self._avoided and follower.last_contact_ms >= answered_since_ms,
                 follower.match_index,
@@ -226,7 +230,7 @@ class RaftDriver:
             for follower in status.followers
             if follower.node_id in voters
         ]
-        return max(reached)[-1] if reached else status.node_id
+        return max(ranking)[-1] if ranking else status.node_id
 
     def stop(self) -> None:
         """End `run_raft` after the writes that are already queued."""
@@ -244,10 +248,10 @@ class RaftDriver:
             self._restore_state()
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._writer.run_writes())
-                await self._turn_until_stopped()
+                await self._run_until_stopped()
                 self._writer.stop()
         except* (OSError, OttlaError) as group:
-            error = _first_of(group)
+            error = _first_error(group)
         finally:
             self._stopped = "it was stopped" if self._stopping else f"it failed: {error}"
             self._proposals.fail_all("this node stopped")
@@ -261,7 +265,7 @@ class RaftDriver:
             self._machine.restore(self._store.snapshot_data(), snapshot.index, snapshot.term)
         self._report_membership()
 
-    async def _turn_until_stopped(self) -> None:
+    async def _run_until_stopped(self) -> None:
         while not self._stopping:
             more = self._run_once()
             if more or self._inbox:
@@ -277,7 +281,7 @@ class RaftDriver:
 
     def _next_deadline_ms(self) -> int:
         deadline_ms = self._node.next_deadline()
-        return deadline_ms if self._give_up_at_ms is None else min(deadline_ms, self._give_up_at_ms)
+        return deadline_ms if self._proposals_deadline_ms is None else min(deadline_ms, self._proposals_deadline_ms)
 
     def _run_once(self) -> bool:
         """Process incoming messages, advance the time, and perform the node's output. Returns whether there is more to
@@ -287,19 +291,19 @@ class RaftDriver:
         if self._writer.persisted_sequence > self._reported_sequence:
             self._reported_sequence = self._writer.persisted_sequence
             node.persisted(self._reported_sequence, now_ms)
-            self._send_late()
-        for _ in range(min(len(self._inbox), STEPS_PER_TURN)):
+            self._send_after_persist()
+        for _ in range(min(len(self._inbox), MESSAGES_PER_STEP)):
             node.step(self._inbox.popleft(), now_ms)
         if not self._inbox:
             # Do this after the messages: what a leader sent before its process ended must not cancel the hint.
-            for node_id in self._gone_peers:
+            for node_id in self._unreachable_peers:
                 node.peer_unreachable(node_id, now_ms)
-            self._gone_peers.clear()
+            self._unreachable_peers.clear()
         if now_ms >= node.next_deadline():
             node.tick(now_ms)
         if self._writer.shortages != self._shortages:
             self._shortages_changed()
-        self._give_up_in_time(now_ms)
+        self._expire_proposals(now_ms)
         ready = node.ready()
         self._perform(ready)
         return ready.more
@@ -327,8 +331,8 @@ class RaftDriver:
             self._handed_sequence = ready.persist.sequence
             self._writer.persist(ready.persist)
         if ready.send_after_persist:
-            self._late.append((self._handed_sequence, ready.send_after_persist))
-            self._send_late()
+            self._after_persist.append((self._handed_sequence, ready.send_after_persist))
+            self._send_after_persist()
         self._report_facts(ready)
         if ready.restore is not None:
             self._restore(ready.restore)
@@ -337,9 +341,9 @@ class RaftDriver:
         self._reads.confirmed(ready.reads)
         self._reads.applied(self._node.applied_index)
 
-    def _send_late(self) -> None:
-        while self._late and self._late[0][0] <= self._reported_sequence:
-            for message in self._late.popleft()[1]:
+    def _send_after_persist(self) -> None:
+        while self._after_persist and self._after_persist[0][0] <= self._reported_sequence:
+            for message in self._after_persist.popleft()[1]:
                 self._transport.send(message)
 
     def _apply(self, entries: Sequence[Entry]) -> None:
@@ -366,9 +370,9 @@ class RaftDriver:
             return
         data = self._machine.snapshot()
         self._bytes_since_snapshot = 0
-        self._writer.save_snapshot(describe(index, term, membership, data), data, self._saved)
+        self._writer.save_snapshot(describe(index, term, membership, data), data, self._snapshot_saved)
 
-    def _saved(self, snapshot: SnapshotMeta) -> int:
+    def _snapshot_saved(self, snapshot: SnapshotMeta) -> int:
         """Note that a snapshot is durable. Returns the new first index of the log."""
         self._node.compact(snapshot)
         return self._node.first_index
@@ -397,15 +401,15 @@ class RaftDriver:
             cause=fact.cause,
         )
         if fact.role is Role.LEADER:
-            self._give_up_at_ms = None
-        elif len(self._proposals) and self._give_up_at_ms is None:
-            self._give_up_at_ms = fact.now_ms + 2 * self._config.election_timeout_ms
+            self._proposals_deadline_ms = None
+        elif len(self._proposals) and self._proposals_deadline_ms is None:
+            self._proposals_deadline_ms = fact.now_ms + 2 * self._config.election_timeout_ms
         self.on_leadership.run(fact)
 
-    def _give_up_in_time(self, now_ms: int) -> None:
+    def _expire_proposals(self, now_ms: int) -> None:
         """Fail the proposals whose outcome is unknown two election timeouts after this node has lost leadership."""
-        if self._give_up_at_ms is not None and now_ms >= self._give_up_at_ms:
-            self._give_up_at_ms = None
+        if self._proposals_deadline_ms is not None and now_ms >= self._proposals_deadline_ms:
+            self._proposals_deadline_ms = None
             self._proposals.fail_all("this node is no longer the leader")
 
     def _report_membership(self) -> None:
@@ -420,7 +424,7 @@ class RaftDriver:
         self._wake.set()
 
 
-def _first_of(group: BaseExceptionGroup[OSError | OttlaError]) -> Exception:
+def _first_error(group: BaseExceptionGroup[OSError | OttlaError]) -> Exception:
     first: BaseException = group
     while isinstance(first, BaseExceptionGroup):
         first = first.exceptions[0]

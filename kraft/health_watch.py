@@ -20,7 +20,7 @@ TRANSFER_EVERY_MS = 5000
 
 
 class HealthWatch:
-    """Keeps `health` up to date on the active controller. static: this node's static configuration."""
+    """Keeps `health` up to date on the active controller. `static` is this node's static configuration."""
 
     def __init__(self, driver: RaftDriver, clock: Clock, static: Mapping[str, str], heartbeat_interval_ms: int) -> None:
         self.health = HEALTHY
@@ -45,7 +45,7 @@ class HealthWatch:
     def record_heartbeat(self, heartbeat: BrokerHeartbeat, image: MetadataImage, stopping: Collection[int]) -> bool:
         """Update `health` for the reply. Returns whether the degradations have changed.
 
-        stopping: the brokers that have asked to stop.
+        `stopping` has the brokers that have asked to stop.
         """
         now_ms, old = self._now_ms(), self.health
         live = frozenset(node_id for node_id, broker in image.brokers.items() if not broker.fenced)

@@ -51,7 +51,7 @@ class MetadataCache:
         self.image = image
         self.on_change: Callbacks[MetadataImage, MetadataImage] = Callbacks()
         self.on_entries: Callbacks[MetadataImage, MetadataImage, Sequence[AppliedEntry]] = Callbacks()
-        self._waiting: list[tuple[int, asyncio.Future[None]]] = []
+        self._waiters: list[tuple[int, asyncio.Future[None]]] = []
 
     def apply(self, entries: Sequence[Entry]) -> None:
         """Apply committed entries and publish the new image."""
@@ -61,13 +61,13 @@ class MetadataCache:
         applied = [replay_entry(delta, entry) for entry in entries]
         image = delta.apply(entries[-1].index, entries[-1].term)
         self.on_entries.run(self.image, image, applied)
-        self._become(image)
+        self._publish(image)
 
     def restore(self, data: bytes, index: int, term: int) -> None:
         """Replace the image with a snapshot."""
         delta = MetadataDelta(EMPTY_IMAGE)
         delta.replay_all(records.decode(data))
-        self._become(delta.apply(index, term))
+        self._publish(delta.apply(index, term))
 
     def snapshot(self) -> bytes:
         """Return the image as bytes."""
@@ -78,10 +78,10 @@ class MetadataCache:
         if self.image.offset >= offset:
             return
         done = asyncio.get_running_loop().create_future()
-        self._waiting.append((offset, done))
+        self._waiters.append((offset, done))
         await done
 
-    def _become(self, image: MetadataImage) -> None:
+    def _publish(self, image: MetadataImage) -> None:
         old, self.image = self.image, image
         if old.cluster_id and image.unclean_elections > old.unclean_elections:
             log.warning(
@@ -90,10 +90,10 @@ class MetadataCache:
                 total=image.unclean_elections,
             )
         self.on_change.run(old, image)
-        still = []
-        for offset, done in self._waiting:
+        remaining = []
+        for offset, done in self._waiters:
             if offset > image.offset:
-                still.append((offset, done))
+                remaining.append((offset, done))
             elif not done.done():
                 done.set_result(None)
-        self._waiting = still
+        self._waiters = remaining

@@ -37,8 +37,8 @@ class Proposals:
             if term == entry.term:
                 future.set_result(entry.index)
             else:
-                why = f"index {entry.index} went to the leader of term {entry.term}; the change was not made"
-                fail(future, NotLeaderError(why))
+                message = f"index {entry.index} went to the leader of term {entry.term}; the change was not made"
+                fail(future, NotLeaderError(message))
 
     def restored(self, snapshot: SnapshotMeta) -> None:
         """Fail the proposals that a snapshot covers: the entries at these indexes are not known."""
@@ -52,27 +52,27 @@ class Proposals:
     def _fail(self, indexes: Sequence[int], reason: str) -> None:
         for index in indexes:
             _, future = self._pending.pop(index)
-            why = f"whether the change at index {index} was made is unknown: {reason}"
-            fail(future, NotLeaderError(why))
+            message = f"whether the change at index {index} was made is unknown: {reason}"
+            fail(future, NotLeaderError(message))
 
 
 class PendingReads:
     """Linearizable reads: a majority confirms them first, then they wait until their index is applied."""
 
     def __init__(self) -> None:
-        self._asked: dict[int, asyncio.Future[int]] = {}
+        self._unconfirmed: dict[int, asyncio.Future[int]] = {}
         self._confirmed: list[tuple[int, asyncio.Future[int]]] = []
 
     def add_waiter(self, read_id: int) -> asyncio.Future[int]:
         """Return a future that completes when the state may be read, with the index that the read reflects."""
         future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._asked[read_id] = future
+        self._unconfirmed[read_id] = future
         return future
 
     def confirmed(self, results: Sequence[ReadResult]) -> None:
         """Process read results of the consensus core."""
         for result in results:
-            future = self._asked.pop(result.read_id, None)
+            future = self._unconfirmed.pop(result.read_id, None)
             if future is None or future.done():
                 continue
             if result.index is None:
@@ -84,15 +84,15 @@ class PendingReads:
         """Complete the reads whose index is applied."""
         if not self._confirmed:
             return
-        for wanted, future in self._confirmed:
-            if wanted <= index and not future.done():
-                future.set_result(wanted)
-        self._confirmed = [each for each in self._confirmed if each[0] > index]
+        for read_index, future in self._confirmed:
+            if read_index <= index and not future.done():
+                future.set_result(read_index)
+        self._confirmed = [(read_index, future) for read_index, future in self._confirmed if read_index > index]
 
     def fail_all(self, reason: str) -> None:
         """Fail all reads: this node will not answer them."""
-        waiting = [*self._asked.values(), *(future for _, future in self._confirmed)]
-        self._asked.clear()
+        waiting = [*self._unconfirmed.values(), *(future for _, future in self._confirmed)]
+        self._unconfirmed.clear()
         self._confirmed.clear()
         for future in waiting:
             fail(future, NotLeaderError(f"the read was not answered: {reason}"))

@@ -68,7 +68,7 @@ OVERLOADED_MS = 500
 
 # Administrators' requests may concern ten thousand partitions, so they are decided in a thread, and again if the
 # metadata have changed in the meantime. After the last try they are decided on the event loop.
-MAY_BE_LONG = (
+BULK_REQUESTS = (
     AlterConfigs,
     AlterPartitionReassignments,
     CreatePartitions,
@@ -77,7 +77,7 @@ MAY_BE_LONG = (
     ElectLeaders,
     RestoreMetadata,
 )
-TRIES_BESIDE_THE_LOOP = 3
+THREAD_ATTEMPTS_MAX = 3
 
 PROPOSALS_WAIT_S = 0.5
 """How often a controller that waits for its earlier proposals checks that it still leads."""
@@ -104,7 +104,7 @@ class Peers(Protocol):
         ...
 
 
-class _PendingRequest(NamedTuple):
+class _RequestInputs(NamedTuple):
     """A request, and everything that its outcome depends on."""
 
     controller: Controller
@@ -139,8 +139,7 @@ class _Proposed(NamedTuple):
 class QuorumController:
     """Handles requests that change the metadata, and fences silent brokers, while this node leads the quorum.
 
-    disk: its threads handle long requests. commits: how long records took to be committed and applied here.
-    `on_deposed` is called when this node has lost leadership.
+    Bulk requests are decided in the threads of `disk`. `commits` measures how long records take to be applied here.
     """
 
     def __init__(
@@ -156,6 +155,7 @@ class QuorumController:
         commits: Durations,
     ) -> None:
         self.on_deposed: Callbacks[()] = Callbacks()
+        """Runs when this node has lost leadership."""
         self.on_fence: Callbacks[int, str] = Callbacks()
         """Runs with a broker's id and the cause when this controller decides to fence it."""
         self.in_use: Callable[[int], frozenset[tuple[UUID, int]]] = lambda _: frozenset()
@@ -215,7 +215,7 @@ class QuorumController:
         """
         try:
             if isinstance(request, RegisterBrokerRequest):
-                await self._fence_former_self(request)
+                await self._fence_previous_incarnation(request)
             return await self._handle(request)
         except NotControllerError:
             raise
@@ -288,17 +288,17 @@ class QuorumController:
         loop = asyncio.get_running_loop()
         rebalanced_s = loop.time()
         while self._elected.is_set() and self._pending is not None:
-            await self._fence_the_dead()
+            await self._fence_dead_brokers()
             if self._unsettled:
-                await self._settle_some(SettleBroker(node_id=min(self._unsettled)))
+                await self._update_partitions(SettleBroker(node_id=min(self._unsettled)))
                 continue
             await self._settling_applied()
             await self._replace_degraded_leaders()
             interval_s = self._controller.rebalance_interval_s(self._metadata.image)
             if loop.time() >= rebalanced_s + interval_s:
                 settled = self._presence.settled(self._now_ms(), int(interval_s * 1000))
-                fit = tuple(sorted(set(settled) - self._health.health.affected()))
-                await self._handle(RebalanceLeaders(brokers=fit))
+                healthy = tuple(sorted(set(settled) - self._health.health.affected()))
+                await self._handle(RebalanceLeaders(brokers=healthy))
                 rebalanced_s = loop.time()
             deadline_ms = self._leases.next_deadline()
             pause_s = rebalanced_s + interval_s - loop.time()
@@ -325,7 +325,7 @@ class QuorumController:
                 ms=late_ms,
             )
 
-    async def _fence_the_dead(self) -> None:
+    async def _fence_dead_brokers(self) -> None:
         pending = self._pending
         assert pending is not None
         expired = self._leases.expired(self._now_ms())
@@ -351,7 +351,7 @@ class QuorumController:
                 log.warning("leaderships move off degraded brokers", moved=answer.reply.moved)
                 self._wake.set()
 
-    async def _fence_former_self(self, request: RegisterBrokerRequest) -> None:
+    async def _fence_previous_incarnation(self, request: RegisterBrokerRequest) -> None:
         """Fence the previous process of a restarted broker: the new one holds the lock of the data directory, so the
         old one is dead.
         """
@@ -364,30 +364,30 @@ class QuorumController:
             await self._fence(old, "it was restarted")
         # No partition may rely on the previous process's data any longer.
         while old.node_id in self._unsettled:
-            await self._settle_some(SettleBroker(node_id=old.node_id))
+            await self._update_partitions(SettleBroker(node_id=old.node_id))
 
     async def _fence(self, broker: BrokerRegistration, cause: str) -> None:
         log.warning("fencing a broker", broker=broker.node_id, cause=cause)
         self.on_fence.run(broker.node_id, cause)
         self._unsettled.add(broker.node_id)
-        await self._settle_some(
+        await self._update_partitions(
             FenceBroker(node_id=broker.node_id, broker_epoch=broker.broker_epoch, in_use=self.in_use(broker.node_id))
         )
 
-    async def _settle_some(self, request: FenceBroker | SettleBroker) -> None:
+    async def _update_partitions(self, request: FenceBroker | SettleBroker) -> None:
         """Begin or continue the partition changes after a broker was fenced or unfenced. The last entries may still be
         uncommitted on return.
         """
         while len(self._settling) >= ENTRIES_AHEAD:
             await self._applied(self._settling.popleft())
-        question = self._pending_request(request)
-        result = question.decide()
+        inputs = self._request_inputs(request)
+        result = inputs.decide()
         assert isinstance(result.reply, LeadersRebalanced), result.reply
         if not result.reply.more:
             # Do this in the same step: the broker may be fenced or unfenced again before these records are committed.
             self._unsettled.discard(request.node_id)
         if result.records:
-            self._settling.append(self._propose(question.image, result.records, question.offset))
+            self._settling.append(self._propose(inputs.image, result.records, inputs.offset))
 
     async def _settling_applied(self) -> None:
         """Wait until the partition changes proposed so far are applied."""
@@ -395,8 +395,8 @@ class QuorumController:
             await self._applied(self._settling.popleft())
 
     async def _handle(self, request: Request) -> ControllerAnswer:
-        question, result = await self._decide(request)
-        pending, offset = question.image, question.offset
+        inputs, result = await self._decide(request)
+        pending, offset = inputs.image, inputs.offset
         if isinstance(request, BrokerHeartbeat):
             stops = request.asks_to_stop or request.wants_shutdown
             self._leases.touch(request.node_id, self._now_ms(), request.metadata_offset, stops=stops)
@@ -416,28 +416,28 @@ class QuorumController:
         await self._applied(self._propose(pending, result.records, offset))
         return ControllerAnswer(offset, result.reply)
 
-    async def _decide(self, request: Request) -> tuple[_PendingRequest, ControllerResult]:
-        if isinstance(request, MAY_BE_LONG):
-            for _ in range(TRIES_BESIDE_THE_LOOP):
-                question = self._pending_request(request)
-                result = await self._disk.work(question.decide)
-                if self._pending is question.image and self._next_offset == question.offset:
-                    return question, result
-        question = self._pending_request(request)
-        return question, question.decide()
+    async def _decide(self, request: Request) -> tuple[_RequestInputs, ControllerResult]:
+        if isinstance(request, BULK_REQUESTS):
+            for _ in range(THREAD_ATTEMPTS_MAX):
+                inputs = self._request_inputs(request)
+                result = await self._disk.work(inputs.decide)
+                if self._pending is inputs.image and self._next_offset == inputs.offset:
+                    return inputs, result
+        inputs = self._request_inputs(request)
+        return inputs, inputs.decide()
 
-    def _pending_request(self, request: Request) -> _PendingRequest:
+    def _request_inputs(self, request: Request) -> _RequestInputs:
         if self._pending is None:
             raise NotControllerError(f"node {self._node_id} is not the active controller")
-        return _PendingRequest(
-            self._controller,
-            self._pending,
-            request,
-            self._next_offset,
-            self._leases.lowest_offset(self._pending),
-            self._voters(),
-            self._stop_facts(request),
-            self._health.health,
+        return _RequestInputs(
+            controller=self._controller,
+            image=self._pending,
+            request=request,
+            offset=self._next_offset,
+            brokers_applied=self._leases.lowest_offset(self._pending),
+            voters=self._voters(),
+            stop=self._stop_facts(request),
+            health=self._health.health,
         )
 
     def _stop_facts(self, request: Request) -> StopFacts:
@@ -458,12 +458,12 @@ class QuorumController:
         assert isinstance(reply, HeartbeatReply), reply
         now_ms = self._now_ms()
         self._clocks.record_clock(request.node_id, request.wall_ms, now_ms)
-        found = self._clocks.compare(self._pending.brokers, now_ms)
+        comparison = self._clocks.compare(self._pending.brokers, now_ms)
         return msgspec.structs.replace(
             reply,
-            median_ms=found.median_ms,
-            clocks_off_ms=found.off_ms,
-            alone=found.alone,
+            median_ms=comparison.median_ms,
+            clocks_off_ms=comparison.off_ms,
+            alone=comparison.alone,
             full=tuple(sorted(self._health.health.brokers([Reason.DISK_FULL]))),
             health=self._health.health,
         )

@@ -69,25 +69,25 @@ async def continue_as_only_voter(store: RaftStore, node_id: int, address: str, r
 
     Raises the store's errors.
     """
-    found = read_metadata(store)
-    term = max(found.term, store.hard_state.term) + TERMS
+    survivor = read_metadata(store)
+    term = max(survivor.term, store.hard_state.term) + TERMS
     own = Member(node_id, address, directory_id=store.metadata_directory_id)
-    alone = Membership((own,), recoveries=found.membership.recoveries + 1)
+    alone = Membership((own,), recoveries=survivor.membership.recoveries + 1)
     entries = (
-        Entry(found.entry + 1, term, EntryKind.NOOP, rng.randbytes(TERM_ID_BYTES)),
-        Entry(found.entry + 2, term, EntryKind.MEMBERSHIP, alone.encode()),
+        Entry(survivor.entry + 1, term, EntryKind.NOOP, rng.randbytes(TERM_ID_BYTES)),
+        Entry(survivor.entry + 2, term, EntryKind.MEMBERSHIP, alone.encode()),
         Entry(
-            found.entry + 3,
+            survivor.entry + 3,
             term,
             EntryKind.COMMAND,
             records.encode(
-                recovery_records(found.image, node_id, next_offset=found.entry + 3), found.image.metadata_level
+                recovery_records(survivor.image, node_id, next_offset=survivor.entry + 3), survivor.image.metadata_level
             ),
         ),
     )
-    persist = Persist(1, HardState(term, node_id), None, None, entries)
+    persist = Persist(1, HardState(term, node_id), snapshot=None, truncate_from=None, entries=entries)
     await store.persist(deque([persist]))
-    return found
+    return survivor
 
 
 async def mark_left_behind(disk: Disk) -> None:

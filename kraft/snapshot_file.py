@@ -78,6 +78,6 @@ class SnapshotFile:
             raise UnreadableFileError(f"{self.path} is damaged: its checksum does not match. {REPLACE_DIRECTORY}")
         return data
 
-    def close_snapshot(self) -> None:
+    def close(self) -> None:
         """Close the file."""
         self._file.close()

@@ -181,8 +181,8 @@ class RaftStore:
         After DiskFullError the same deque may be passed again. After any other error nothing may be acknowledged any
         more. Raises DiskFullError, LogOfflineError, OSError.
         """
-        states = [each.hard_state for each in persists if each.hard_state is not None]
-        with _naming_shortage(self._folder):
+        states = [persist.hard_state for persist in persists if persist.hard_state is not None]
+        with _translate_shortage(self._folder):
             if states:
                 await self._write_hard_state(states[-1])
             while persists:
@@ -260,7 +260,7 @@ class RaftStore:
     async def save_snapshot(self, snapshot: SnapshotMeta, data: bytes) -> None:
         """Write a snapshot of this node durably; the log is not compacted yet. Raises DiskFullError, OSError."""
         path = f"{self._folder}/{snapshot_file.file_name(snapshot)}"
-        with _naming_shortage(path):
+        with _translate_shortage(path):
             await self._disk.write_atomic(path, snapshot_file.head(snapshot) + data)
         await self._keep_later_snapshot(SnapshotFile(self._disk, path))
 
@@ -271,7 +271,7 @@ class RaftStore:
             old, file = file, old
         self._snapshot = file
         if old is not None and old.path != file.path:
-            old.close_snapshot()
+            old.close()
             await self._disk.remove(old.path)
 
     async def compact(self, first_index: int) -> None:
@@ -286,12 +286,12 @@ class RaftStore:
         # Retention by time is off, so only segments before the log start are deleted.
         await log.delete_expired(0, log.local_start_offset)
 
-    async def close_store(self) -> None:
+    async def close(self) -> None:
         """Close all files. Raises OttlaError when the last checkpoint fails."""
         self._drop_receiving()
         if self._snapshot is not None:
-            self._snapshot.close_snapshot()
-        self._synced_end.close_end_file()
+            self._snapshot.close()
+        self._synced_end.close()
         await self._log.close_log()
 
     def _drop_receiving(self) -> None:
@@ -308,14 +308,14 @@ class RaftStore:
 
 
 @contextmanager
-def _naming_shortage(path: str) -> Iterator[None]:
+def _translate_shortage(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        short = shortage(f"write {path}", error)
-        if short is None:
+        disk_full = shortage(f"write {path}", error)
+        if disk_full is None:
             raise
-        raise short from error
+        raise disk_full from error
 
 
 def _batch(entry: Entry) -> bytes:
@@ -327,9 +327,9 @@ def _batch(entry: Entry) -> bytes:
 async def _read_or_write_id(disk: Disk, folder: str, new_id: bytes) -> bytes:
     """Return the folder's id, and write it first if there is none. Raises UnreadableFileError, OSError."""
     path = f"{folder}/{ID_FILE}"
-    found = checkpoint.read_known(disk, path, formats.IDENTITY_FILE)
-    if found is not None:
-        return found
+    stored_id = checkpoint.read_known(disk, path, formats.IDENTITY_FILE)
+    if stored_id is not None:
+        return stored_id
     if new_id:
         await checkpoint.write(disk, path, new_id, ID_VERSION)
     return new_id

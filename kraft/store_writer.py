@@ -14,7 +14,7 @@ log = get_logger("raft")
 
 DISK_FULL_PAUSE_S = 0.5
 
-Saved = Callable[[SnapshotMeta], int]
+OnSnapshotSaved = Callable[[SnapshotMeta], int]
 
 
 class StoreWriter:
@@ -22,17 +22,17 @@ class StoreWriter:
     queue.
     """
 
-    def __init__(self, store: RaftStore, progressed: Callable[[], None]) -> None:
-        """`progressed` is called when `persisted_sequence` or `shortages` has changed."""
+    def __init__(self, store: RaftStore, on_progress: Callable[[], None]) -> None:
+        """`on_progress` is called when `persisted_sequence` or `shortages` has changed."""
         self.persisted_sequence = 0
         self.shortages = 0
         """The number of writes in a row that failed because the disk was full."""
         self.saving_snapshot = False
         self._store = store
-        self._progressed = progressed
+        self._on_progress = on_progress
         self._persists: deque[Persist] = deque()
         self._compact_to: int | None = None
-        self._snapshot: tuple[SnapshotMeta, bytes, Saved] | None = None
+        self._snapshot: tuple[SnapshotMeta, bytes, OnSnapshotSaved] | None = None
         self._log_work = asyncio.Event()
         self._snapshot_work = asyncio.Event()
         self._stopping = False
@@ -42,11 +42,11 @@ class StoreWriter:
         self._persists.append(persist)
         self._log_work.set()
 
-    def save_snapshot(self, snapshot: SnapshotMeta, data: bytes, saved: Saved) -> None:
-        """Write a snapshot; then ask `saved` for the log's new first index, and compact the log."""
+    def save_snapshot(self, snapshot: SnapshotMeta, data: bytes, on_saved: OnSnapshotSaved) -> None:
+        """Write a snapshot; then ask `on_saved` for the log's new first index, and compact the log."""
         assert not self.saving_snapshot, "one snapshot at a time"
         self.saving_snapshot = True
-        self._snapshot = (snapshot, data, saved)
+        self._snapshot = (snapshot, data, on_saved)
         self._snapshot_work.set()
 
     def stop(self) -> None:
@@ -66,11 +66,11 @@ class StoreWriter:
             await self._log_work.wait()
             self._log_work.clear()
             while self._persists:
-                taken, self._persists = self._persists, deque()
-                last = taken[-1].sequence
-                await self._persist(taken)
+                persists, self._persists = self._persists, deque()
+                last = persists[-1].sequence
+                await self._persist(persists)
                 self.persisted_sequence = last
-                self._progressed()
+                self._on_progress()
             if self._compact_to is not None:
                 first_index, self._compact_to = self._compact_to, None
                 await self._compact(first_index)
@@ -78,18 +78,18 @@ class StoreWriter:
             if self._stopping and not self._persists:
                 return
 
-    async def _persist(self, taken: deque[Persist]) -> None:
+    async def _persist(self, persists: deque[Persist]) -> None:
         """Write, and wait while the disk is full: nothing is acknowledged in the meantime, and nothing is lost."""
         while True:
             try:
-                await self._store.persist(taken)
+                await self._store.persist(persists)
             except DiskFullError as error:
                 if not self.shortages:
                     log.warning("metadata log cannot grow: disk full", reason=str(error))
                 if self._stopping:
                     raise
                 self.shortages += 1
-                self._progressed()
+                self._on_progress()
                 await asyncio.sleep(DISK_FULL_PAUSE_S)
             else:
                 self.shortages = 0
@@ -106,17 +106,17 @@ class StoreWriter:
             await self._snapshot_work.wait()
             self._snapshot_work.clear()
             if self._snapshot is not None:
-                (snapshot, data, saved), self._snapshot = self._snapshot, None
-                await self._save(snapshot, data, saved)
+                (snapshot, data, on_saved), self._snapshot = self._snapshot, None
+                await self._save(snapshot, data, on_saved)
             if self._stopping:
                 return
 
-    async def _save(self, snapshot: SnapshotMeta, data: bytes, saved: Saved) -> None:
+    async def _save(self, snapshot: SnapshotMeta, data: bytes, on_saved: OnSnapshotSaved) -> None:
         try:
             await self._store.save_snapshot(snapshot, data)
         except DiskFullError as error:
             log.warning("no snapshot: the disk is full", reason=str(error))
             self.saving_snapshot = False
             return
-        self._compact_to = saved(snapshot)
+        self._compact_to = on_saved(snapshot)
         self._log_work.set()

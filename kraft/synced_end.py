@@ -45,7 +45,7 @@ class SyncedEnd:
         self._file.truncate(0)
         await self._disk.sync([self._file])
 
-    def close_end_file(self) -> None:
+    def close(self) -> None:
         """Close the file."""
         self._file.close()
 

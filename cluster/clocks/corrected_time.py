@@ -1,6 +1,6 @@
 """Chooses a broker's time: its own clock while the other brokers agree with it, otherwise theirs. Pure."""
 
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 ACCEPTED_MS = 3_600_000
 """If a broker has no others to compare with and its clock is set, the broker trusts the new time after this long. Until
@@ -59,7 +59,7 @@ class CorrectedTime:
         self._median, self._lowest, self._highest = None, 0, 0
         if median_ms >= 0:
             self._median = median = median_ms - now_ms
-            self._lowest, self._highest = median - DIFFERS_MS, median + DIFFERS_MS
+            self._lowest, self._highest = median - SKEW_MAX_MS, median + SKEW_MAX_MS
             self._was_confirmed, self._behind_ms, self.uncertain_ms = True, 0, 0
         self._is_undisputed = alone or (self._was_confirmed and not off_ms)
         self.read(wall_ms, now_ms)
@@ -70,7 +70,7 @@ class CorrectedTime:
 
     def _is_steady(self, shown: int, now_ms: int) -> bool:
         """Whether the clock has continued without a jump."""
-        if self._believed is None or abs(shown - self._believed) < DIFFERS_MS:
+        if self._believed is None or abs(shown - self._believed) < SKEW_MAX_MS:
             self._believed, self._jumped_ms = shown, None
             return True
         if self._jumped_ms is None:

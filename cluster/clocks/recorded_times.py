@@ -5,7 +5,7 @@ A machine may start in 1970 and receive the correct time a minute later. Records
 
 from typing import NamedTuple
 
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 
 class ClockLag(NamedTuple):
@@ -34,7 +34,7 @@ class RecordedTimes:
         began_ms, first_ms = self._since
         last_ms = first_ms + now_ms - began_ms
         by_ms = wall_ms - last_ms
-        if abs(by_ms) < DIFFERS_MS:
+        if abs(by_ms) < SKEW_MAX_MS:
             return None
         self._since = now_ms, wall_ms
         return ClockLag(first_ms, last_ms, by_ms) if by_ms > 0 else None

@@ -10,7 +10,7 @@ from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.acl_changes import ACLS_MAX, ACLS_PER_REQUEST
-from ottla.kraft.metadata.acls import Acl, AclFields, Acls, Permission, each_acl
+from ottla.kraft.metadata.acls import Acl, AclFields, Acls, Permission, iter_acls
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.requests import CreateAcls, DeleteAcls, ReadIndex
 
@@ -89,7 +89,7 @@ async def _matching(acls: Acls, filters: Sequence[AclFields]) -> list[list[Acl]]
     for wanted in filters:
         await yield_budget.pause()
         found.append([])
-        for acl in each_acl(wanted.candidates(acls)):
+        for acl in iter_acls(wanted.candidates(acls)):
             await yield_budget.pause()
             compared += 1
             if wanted.matches(acl):

@@ -168,7 +168,7 @@ class AclFields(NamedTuple):
 
 EnumT = TypeVar("EnumT", bound=IntEnum)
 
-_WORDS: Mapping[type, str] = {
+_ENUM_LABELS: Mapping[type, str] = {
     ResourceKind: "resource type",
     PatternType: "pattern type",
     Operation: "operation",
@@ -180,8 +180,8 @@ def _enum_member(kind: type[EnumT], number: int) -> EnumT:
     try:
         return kind(number)
     except ValueError:
-        known = ", ".join(f"{each.name} ({each.value})" for each in kind)
-        raise InvalidRequestError(f"{number} is not the {_WORDS[kind]} of an ACL: use one of {known}") from None
+        known = ", ".join(f"{member.name} ({member.value})" for member in kind)
+        raise InvalidRequestError(f"{number} is not the {_ENUM_LABELS[kind]} of an ACL: use one of {known}") from None
 
 
 def check_acl(acl: Acl) -> None:
@@ -196,7 +196,7 @@ def check_acl(acl: Acl) -> None:
         raise InvalidRequestError(f"the principal {entry.principal!r} has no type: write User:{entry.principal}")
 
 
-def each_acl(acls: Acls) -> Iterator[Acl]:
+def iter_acls(acls: Acls) -> Iterator[Acl]:
     """Yield all ACLs; those of one pattern follow each other."""
     for pattern, entries in acls.items():
         for entry in entries:

@@ -14,7 +14,7 @@ from ottla.kraft.metadata.placement import UsableBroker, place
 from ottla.kraft.metadata.records import PartitionRecord
 
 MAX_PARTITIONS_PER_REQUEST = 10_000
-SHOWN = 100
+ITEMS_SHOWN_MAX = 100
 """The maximum number of items of a list in an error message."""
 
 
@@ -88,7 +88,7 @@ def check_manual(
 def check_replicas(draft: Draft, topic: str, replicas: Sequence[int], present: Sequence[int] = ()) -> None:
     """Validate an assignment. Raises InvalidReplicaAssignmentError naming the unknown or repeated broker, or the host.
 
-    present: the partition's replicas so far. If they have come to share hosts, as many may continue to do so.
+    `present` has the partition's replicas so far. If they have come to share hosts, as many may continue to do so.
     """
     if not replicas:
         raise InvalidReplicaAssignmentError(f"an assignment of topic {topic!r} names no broker")
@@ -122,5 +122,5 @@ def new_partition(draft: Draft, topic_id: UUID, number: int, replicas: tuple[int
 
 
 def _listed(numbers: Sequence[int]) -> str:
-    shown = ", ".join(str(number) for number in numbers[:SHOWN]) or "none"
-    return shown if len(numbers) <= SHOWN else f"{shown} and {len(numbers) - SHOWN} more"
+    shown = ", ".join(str(number) for number in numbers[:ITEMS_SHOWN_MAX]) or "none"
+    return shown if len(numbers) <= ITEMS_SHOWN_MAX else f"{shown} and {len(numbers) - ITEMS_SHOWN_MAX} more"

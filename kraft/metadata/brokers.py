@@ -1,6 +1,6 @@
 """The life cycle of brokers: registration, heartbeats, fencing, shutdown (KIP-631, KIP-841, KIP-903)."""
 
-from collections.abc import Collection, Container
+from collections.abc import Callable, Collection, Container
 from uuid import UUID
 
 import msgspec
@@ -29,7 +29,7 @@ from ottla.kraft.metadata.requests import (
 from ottla.kraft.metadata.safe_stop import StopFacts, stop_obstacle
 
 # The maximum number of topics that a refusal names.
-NAMED = 3
+TOPICS_SHOWN_MAX = 3
 # The maximum number of partitions that one log entry changes when a broker is fenced or unfenced.
 MAX_PARTITIONS_PER_STEP = 500
 
@@ -40,7 +40,7 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
     Raises InconsistentClusterIdError, UnsupportedMetadataLevelError, DuplicateBrokerRegistrationError,
     InvalidRequestError.
     """
-    _check_fit(draft, request)
+    _check_compatible(draft, request)
     if draft.image.metadata_level < HOSTS_LEVEL:
         # An older release would drop the host from its snapshots, and the nodes' images would differ.
         request = msgspec.structs.replace(request, host="")
@@ -55,12 +55,12 @@ def register(draft: Draft, request: RegisterBrokerRequest) -> ControllerResult:
         )
     draft.emit(_record(request, draft.next_offset))
     if old is not None:
-        _forget_lost(draft, old, request)
+        _remove_from_elrs(draft, old, request)
     _forget_lost_logs(draft, request)
     return draft.result(_registered(draft, draft.next_offset))
 
 
-def _check_fit(draft: Draft, request: RegisterBrokerRequest) -> None:
+def _check_compatible(draft: Draft, request: RegisterBrokerRequest) -> None:
     image = draft.image
     if request.node_id < 0:
         raise InvalidRequestError(f"node id {request.node_id} is negative")
@@ -113,7 +113,7 @@ def _refresh(draft: Draft, old: BrokerRegistration, request: RegisterBrokerReque
         draft.emit(record)
 
 
-def _forget_lost(draft: Draft, old: BrokerRegistration, request: RegisterBrokerRequest) -> None:
+def _remove_from_elrs(draft: Draft, old: BrokerRegistration, request: RegisterBrokerRequest) -> None:
     """Remove a broker from the ELRs for which it may have lost data.
 
     With another data directory, it is removed from all of them, and elections prefer any replica that has data.
@@ -143,8 +143,8 @@ def _forget_lost_logs(draft: Draft, request: RegisterBrokerRequest) -> None:
         partition = draft.find_partition(lost.topic_id, lost.partition)
         if partition is not None and request.node_id in partition.elr:
             is_emptied = lost.is_empty and len(partition.replicas) > 1
-            wanted = RequestedReplicas(emptied=this_broker) if is_emptied else RequestedReplicas(lost=this_broker)
-            draft.change(lost.topic_id, lost.partition, partition, wanted)
+            requested = RequestedReplicas(emptied=this_broker) if is_emptied else RequestedReplicas(lost=this_broker)
+            draft.change(lost.topic_id, lost.partition, partition, requested)
 
 
 def is_older_copy(old: BrokerRegistration, request: RegisterBrokerRequest) -> bool:
@@ -160,11 +160,12 @@ def _fsyncs(draft: Draft, topic_id: UUID) -> bool:
 def heartbeat(
     draft: Draft, request: BrokerHeartbeat, brokers_applied: int, voters: Collection[int], stop: StopFacts
 ) -> ControllerResult:
-    """Process a heartbeat. The broker is unfenced once it has applied its own registration, and may stop once all
-    brokers know that its leaderships have moved.
+    """Process a heartbeat, which may fence or unfence the broker, or advance its shutdown.
 
-    brokers_applied: the metadata offset that all live brokers have applied. Raises BrokerNotRegisteredError,
-    StaleBrokerEpochError.
+    The broker is unfenced once it has applied its own registration. It may stop once `brokers_applied`, the metadata
+    offset that all live brokers have applied, covers the moves of its leaderships.
+
+    Raises BrokerNotRegisteredError, StaleBrokerEpochError.
     """
     broker = draft.caller(request.node_id, request.broker_epoch)
     caught_up = request.metadata_offset >= broker.broker_epoch
@@ -176,15 +177,15 @@ def heartbeat(
             _unfence(draft, broker)
     elif request.wants_fence:
         draft.emit(_change(broker, fenced=True))
-        settle_some(draft, broker.node_id)
+        update_partitions(draft, broker.node_id)
     if request.asks_to_stop:
         obstacle = _permit_stop(draft, draft.known_broker(request.node_id), voters, stop)
-    now = draft.known_broker(request.node_id)
+    updated = draft.known_broker(request.node_id)
     return draft.result(
         HeartbeatReply(
-            fenced=now.fenced,
+            fenced=updated.fenced,
             caught_up=caught_up,
-            in_controlled_shutdown=now.in_controlled_shutdown,
+            in_controlled_shutdown=updated.in_controlled_shutdown,
             may_stop=may_stop,
             stop_obstacle=obstacle,
         )
@@ -223,7 +224,7 @@ def _registered_broker(draft: Draft, node_id: int) -> BrokerRegistration:
 
 def _begin_shutdown(draft: Draft, broker: BrokerRegistration) -> None:
     draft.emit(_change(broker, shutdown_offset=draft.next_offset))
-    settle_some(draft, broker.node_id)
+    update_partitions(draft, broker.node_id)
 
 
 def _shut_down(draft: Draft, broker: BrokerRegistration, brokers_applied: int) -> bool:
@@ -247,10 +248,10 @@ def _in_an_isr(draft: Draft, node_id: int) -> bool:
 
 def _unfence(draft: Draft, broker: BrokerRegistration) -> None:
     draft.emit(_change(broker, fenced=False))
-    settle_some(draft, broker.node_id)
+    update_partitions(draft, broker.node_id)
 
 
-def settle_some(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = ()) -> LeadersRebalanced:
+def update_partitions(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] = ()) -> LeadersRebalanced:
     """Apply a broker's new state to its partitions, a limited number at a time, because the nodes answer no requests
     while they apply the changes. The rules are those of partition_change: a broker that is no longer eligible loses
     ISR memberships and leaderships; one that is eligible gets the partitions that wait for it.
@@ -258,22 +259,30 @@ def settle_some(draft: Draft, node_id: int, in_use: Container[tuple[UUID, int]] 
     Partitions that need another leader come first, since clients cannot use them until then. If they exceed one log
     entry, those in use get an entry of their own before the others, so that it is applied at once.
     """
-    first = []
+    urgent = []
     if node_id in draft.eligible:
-        affected = [each for each in draft.partitions() if not each[2].isr and node_id in each[2].replicas]
+        affected = _partitions_where(draft, lambda partition: not partition.isr and node_id in partition.replicas)
     else:
-        affected = [each for each in draft.partitions() if each[2].leader == node_id]
+        affected = _partitions_where(draft, lambda partition: partition.leader == node_id)
         if len(affected) <= MAX_PARTITIONS_PER_STEP:
-            affected += [each for each in draft.partitions() if node_id in each[2].isr and each[2].leader != node_id]
+            affected += _partitions_where(
+                draft, lambda partition: node_id in partition.isr and partition.leader != node_id
+            )
         else:
-            first = [each for each in affected if each[:2] in in_use]
-            affected = first or affected
+            urgent = [(topic_id, number, state) for topic_id, number, state in affected if (topic_id, number) in in_use]
+            affected = urgent or affected
     moved = 0
     for topic_id, number, partition in affected:
         if moved == MAX_PARTITIONS_PER_STEP:
             return LeadersRebalanced(moved=moved, more=True)
         moved += draft.change(topic_id, number, partition) is not None
-    return LeadersRebalanced(moved=moved, more=bool(first))
+    return LeadersRebalanced(moved=moved, more=bool(urgent))
+
+
+def _partitions_where(
+    draft: Draft, matches: Callable[[PartitionRegistration], bool]
+) -> list[tuple[UUID, int, PartitionRegistration]]:
+    return [(topic_id, number, partition) for topic_id, number, partition in draft.partitions() if matches(partition)]
 
 
 def _change(
@@ -290,14 +299,14 @@ def fence(draft: Draft, request: FenceBroker) -> ControllerResult:
     if broker is None or broker.broker_epoch != request.broker_epoch or broker.fenced:
         return draft.result(LeadersRebalanced(moved=0))
     draft.emit(_change(broker, fenced=True))
-    return draft.result(settle_some(draft, request.node_id, request.in_use))
+    return draft.result(update_partitions(draft, request.node_id, request.in_use))
 
 
 def settle(draft: Draft, request: SettleBroker) -> ControllerResult:
     """Continue the partition changes after a broker was fenced or unfenced. A broker in shutdown waits until all
     brokers have applied them.
     """
-    reply = settle_some(draft, request.node_id)
+    reply = update_partitions(draft, request.node_id)
     broker = draft.delta.broker(request.node_id)
     if reply.moved and broker is not None and broker.in_controlled_shutdown:
         draft.emit(_change(broker, shutdown_offset=draft.next_offset))
@@ -305,12 +314,10 @@ def settle(draft: Draft, request: SettleBroker) -> ControllerResult:
 
 
 def unregister(draft: Draft, request: UnregisterBrokerRequest, voters: Collection[int]) -> ControllerResult:
-    """Remove a dead broker from the cluster, and from every ISR and ELR. Replica assignments still contain it until
-    they are changed.
+    """Remove a dead broker from the cluster, and from every ISR and ELR. Assignments contain it until they are changed.
 
-    voters: those of the metadata quorum, which are not in the image. Raises BrokerNotRegisteredError, and
-    InvalidRequestError while the broker is alive, is a voter, or is the last one with all acknowledged records of a
-    partition.
+    Raises BrokerNotRegisteredError, and InvalidRequestError while the broker is alive, is one of the quorum's `voters`,
+    or is the last one with all acknowledged records of a partition.
     """
     node_id = request.node_id
     broker = _registered_broker(draft, node_id)
@@ -333,8 +340,8 @@ def unregister(draft: Draft, request: UnregisterBrokerRequest, voters: Collectio
 
 
 def _has_live_replica(draft: Draft, partition: PartitionRegistration) -> bool:
-    found = [draft.delta.broker(replica) for replica in partition.replicas]
-    return any(each is not None and each.eligible for each in found)
+    brokers = [draft.delta.broker(replica) for replica in partition.replicas]
+    return any(broker is not None and broker.eligible for broker in brokers)
 
 
 def _require_others_in_sync(draft: Draft, node_id: int) -> None:
@@ -345,11 +352,11 @@ def _require_others_in_sync(draft: Draft, node_id: int) -> None:
     ]
     if not last:
         return
-    topics = " ".join(sorted({name for name, _ in last})[:NAMED])
+    topics = " ".join(sorted({name for name, _ in last})[:TOPICS_SHOWN_MAX])
     # A partition without a live replica on another broker has no candidate for an election.
     moves = "".join(
         f"`ottla topics reassign {name} --move-off {node_id}`, "
-        for name in sorted({name for name, alone in last if alone})[:NAMED]
+        for name in sorted({name for name, alone in last if alone})[:TOPICS_SHOWN_MAX]
     )
     raise InvalidRequestError(
         f"broker {node_id} is the last one with all acknowledged records of {len(last)} partitions ({topics}): start "

@@ -74,7 +74,7 @@ def describe_client_metrics(values: Mapping[str, str]) -> list[EffectiveValue]:
 
 
 def _check_match(text: str) -> None:
-    for part in filter(None, (each.strip() for each in text.split(","))):
+    for part in filter(None, (selector.strip() for selector in text.split(","))):
         label, equals, pattern = part.partition("=")
         if not equals or label.strip() not in LABELS:
             raise InvalidConfigError(

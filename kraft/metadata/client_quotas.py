@@ -18,8 +18,8 @@ USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE = "producer_byte_rate", "consumer_byte_rate"
 REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE = "request_percentage", "controller_mutation_rate"
 CONNECTION_CREATION_RATE = "connection_creation_rate"
-OF_CLIENTS = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE)
-OF_ADDRESSES = (CONNECTION_CREATION_RATE,)
+CLIENT_QUOTA_KEYS = (PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE)
+IP_QUOTA_KEYS = (CONNECTION_CREATION_RATE,)
 FRACTION_MIN = 0.001
 """The smallest value of the quotas that need not be whole numbers."""
 RATE_MAX = 2**53
@@ -27,14 +27,12 @@ RATE_MAX = 2**53
 
 
 class Quota(NamedTuple):
-    """The limit of a group of clients.
-
-    rate: bytes or partitions per second, or a percentage. user, client_id: the clients that share it; "" means
-    all of them.
-    """
+    """The limit of a group of clients."""
 
     rate: float
+    """Bytes or partitions per second, or a percentage."""
     user: str
+    """With `client_id`, it names the clients that share the limit; "" means all of them."""
     client_id: str
 
 
@@ -56,18 +54,18 @@ def quota_of(quotas: Mapping[QuotaEntity, Mapping[str, float]], user: str, clien
     """Return the quota of a client in Kafka's order of precedence: the client id of the user, then the user, then the
     client id; each by name before its default. None: there is no quota.
     """
-    for wanted, by_user, by_client in _candidates(user, client_id):
-        rate = quotas.get(wanted, {}).get(key)
+    for candidate, by_user, by_client in _candidates(user, client_id):
+        rate = quotas.get(candidate, {}).get(key)
         if rate is not None:
             return Quota(rate, user if by_user else "", client_id if by_client else "")
     return None
 
 
 def _candidates(user: str, client_id: str) -> Iterator[tuple[QuotaEntity, bool, bool]]:
-    for who in (user, None):
+    for user_name in (user, None):
         for client in (client_id, None):
-            yield (QuotaPart(CLIENT_ID, client), QuotaPart(USER, who)), True, True
-        yield (QuotaPart(USER, who),), True, False
+            yield (QuotaPart(CLIENT_ID, client), QuotaPart(USER, user_name)), True, True
+        yield (QuotaPart(USER, user_name),), True, False
     for client in (client_id, None):
         yield (QuotaPart(CLIENT_ID, client),), False, True
 
@@ -75,9 +73,9 @@ def _candidates(user: str, client_id: str) -> Iterator[tuple[QuotaEntity, bool, 
 def alter_client_quotas(draft: Draft, request: AlterClientQuotas) -> ControllerResult:
     """Set and remove quotas; each entity succeeds or fails by itself. With validate_only nothing is changed."""
     altered = []
-    for each in request.alterations:
+    for alteration in request.alterations:
         try:
-            _alter(draft, each)
+            _alter(draft, alteration)
             altered.append(AlteredQuota())
         except MetadataError as error:
             altered.append(AlteredQuota(refusal=Refusal.of(error)))
@@ -85,35 +83,35 @@ def alter_client_quotas(draft: Draft, request: AlterClientQuotas) -> ControllerR
     return ControllerResult([], reply) if request.validate_only else draft.result(reply)
 
 
-def _alter(draft: Draft, wanted: QuotaAlteration) -> None:
-    _check_entity(wanted.entity)
-    keys = [key for key, _ in wanted.ops]
+def _alter(draft: Draft, alteration: QuotaAlteration) -> None:
+    _check_entity(alteration.entity)
+    keys = [key for key, _ in alteration.ops]
     if len(set(keys)) < len(keys):
-        raise InvalidRequestError(f"a quota of {shown(wanted.entity)} is given twice in one request")
-    for key, rate in wanted.ops:
-        _check(wanted.entity, key, rate)
-    old = draft.delta.quotas(wanted.entity)
-    for key, rate in wanted.ops:
+        raise InvalidRequestError(f"a quota of {shown(alteration.entity)} is given twice in one request")
+    for key, rate in alteration.ops:
+        _check_rate(alteration.entity, key, rate)
+    old = draft.delta.quotas(alteration.entity)
+    for key, rate in alteration.ops:
         if old.get(key) != rate:
-            draft.emit(ClientQuota(entity=wanted.entity, key=key, rate=rate))
+            draft.emit(ClientQuota(entity=alteration.entity, key=key, rate=rate))
 
 
-def _check_entity(wanted: QuotaEntity) -> None:
-    kinds = [each.kind for each in wanted]
+def _check_entity(quota_entity: QuotaEntity) -> None:
+    kinds = [part.kind for part in quota_entity]
     if kinds not in ([USER], [CLIENT_ID], [CLIENT_ID, USER], [IP]):
         raise InvalidRequestError(
-            f"{shown(wanted)} is not a valid entity: a quota belongs to a user, a client-id, both, or an ip"
+            f"{shown(quota_entity)} is not a valid entity: a quota belongs to a user, a client-id, both, or an ip"
         )
-    if any(each.name == "" for each in wanted):
+    if any(part.name == "" for part in quota_entity):
         raise InvalidRequestError("an entity has an empty name; use null for the default quota")
-    host = wanted[0].name
+    host = quota_entity[0].name
     if kinds == [IP] and host is not None and (address := canonical_address(host)) != host:
         advice = f"write it as {address}" if address else "give one IP address, not a name or a network"
         raise InvalidRequestError(f"{host!r} is not a valid ip: {advice}")
 
 
-def _check(owner: QuotaEntity, key: str, rate: float | None) -> None:
-    known = OF_ADDRESSES if owner[0].kind == IP else OF_CLIENTS
+def _check_rate(owner: QuotaEntity, key: str, rate: float | None) -> None:
+    known = IP_QUOTA_KEYS if owner[0].kind == IP else CLIENT_QUOTA_KEYS
     if key not in known:
         raise InvalidRequestError(f"unknown quota {key!r} for {shown(owner)}: supported are {', '.join(known)}")
     if key in (REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE):
@@ -124,6 +122,6 @@ def _check(owner: QuotaEntity, key: str, rate: float | None) -> None:
         raise InvalidRequestError(f"{key}={rate}: must be a whole number of {unit} per second, at least 1")
 
 
-def shown(found: QuotaEntity) -> str:
+def shown(quota_entity: QuotaEntity) -> str:
     """Return the text of an entity for messages."""
-    return " ".join(f"{each.kind} {each.name or '<default>'}" for each in found) or "an empty entity"
+    return " ".join(f"{part.kind} {part.name or '<default>'}" for part in quota_entity) or "an empty entity"

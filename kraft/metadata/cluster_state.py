@@ -20,8 +20,8 @@ def bootstrap(draft: Draft, request: Bootstrap) -> ControllerResult:
     if draft.image.cluster_id:
         return draft.result(Done())
     draft.emit(FeatureLevel(metadata_level=request.metadata_level))
-    drawn = base64.urlsafe_b64encode(draft.rng.randbytes(16)).decode().rstrip("=")
-    draft.emit(ClusterId(cluster_id=request.cluster_id or drawn))
+    random_id = base64.urlsafe_b64encode(draft.rng.randbytes(16)).decode().rstrip("=")
+    draft.emit(ClusterId(cluster_id=request.cluster_id or random_id))
     _write_cluster_defaults(draft)
     return draft.result(Done())
 
@@ -43,10 +43,10 @@ def read_index(draft: Draft, _request: ReadIndex) -> ControllerResult:
 
 def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> ControllerResult:
     """Raise the level once every registered broker supports it. Raises FeatureUpdateFailedError."""
-    now = draft.image.metadata_level
-    if request.level < now:
+    current = draft.image.metadata_level
+    if request.level < current:
         raise FeatureUpdateFailedError(
-            f"the metadata level {now} cannot be lowered to {request.level}: older releases could not read the log"
+            f"the metadata level {current} cannot be lowered to {request.level}: older releases could not read the log"
         )
     if request.level > LATEST_METADATA_LEVEL:
         raise FeatureUpdateFailedError(
@@ -62,7 +62,7 @@ def update_metadata_level(draft: Draft, request: UpdateMetadataLevel) -> Control
         raise FeatureUpdateFailedError(
             f"the brokers {behind} do not support the metadata level {request.level}: upgrade or unregister them first"
         )
-    if request.level > now:
+    if request.level > current:
         draft.emit(FeatureLevel(metadata_level=request.level))
     return draft.result(MetadataLevelUpdated(level=request.level))
 

@@ -20,7 +20,7 @@ from ottla.object_store.urls import normalized_url
 INT64_MIN = -(2**63)
 INT64_MAX = 2**63 - 1
 INT32_MAX = 2**31 - 1
-KEY_SHOWN = 100
+KEY_LENGTH_MAX = 100
 """The maximum length of a key that is compared with the known ones, which are all shorter."""
 
 
@@ -74,7 +74,7 @@ class Definition(Struct, frozen=True):
     def allowed(self) -> str:
         """A description of the allowed values."""
         if self._choices:
-            separator = " or " if any("," in each for each in self._choices) else ", "
+            separator = " or " if any("," in choice for choice in self._choices) else ", "
             return "one of " + separator.join(choice or '""' for choice in self._choices)
         if self.list_of:
             return self.list_of
@@ -105,12 +105,12 @@ def as_text(value: object) -> str:
 def definitions(struct: type[Struct]) -> dict[str, Definition]:
     """Return the keys of a Struct, in the order of its fields."""
     hints = get_type_hints(struct, include_extras=True)
-    found = {}
+    by_key = {}
     for field in msgspec.structs.fields(struct):
         hint = hints[field.name]
         metas = [extra for extra in get_args(hint)[1:] if isinstance(extra, Meta)]
         key = field.encode_name
-        found[key] = Definition(
+        by_key[key] = Definition(
             key,
             field.name,
             hint,
@@ -120,25 +120,25 @@ def definitions(struct: type[Struct]) -> dict[str, Definition]:
             _meta_attribute(metas, "le"),
             _meta_attribute(metas, "title") or "",
         )
-    return found
+    return by_key
 
 
-def _meta_attribute(metas: Iterable[Meta], what: str) -> Any:
+def _meta_attribute(metas: Iterable[Meta], name: str) -> Any:
     """Return an attribute of the first Meta that has it."""
-    return next((found for each in metas if (found := getattr(each, what)) is not None), None)
+    return next((value for meta in metas if (value := getattr(meta, name)) is not None), None)
 
 
 def lookup(known: Mapping[str, Definition], key: str, what: str) -> Definition:
     """Return the definition of a key. Raises InvalidConfigError naming the nearest key; `what` is e.g. `topic`."""
-    found = known.get(key)
-    if found is None:
+    definition = known.get(key)
+    if definition is None:
         raise InvalidConfigError(f"unknown {what} configuration {key!r}{nearest(key, known)}")
-    return found
+    return definition
 
 
 def nearest(key: str, known: Iterable[str]) -> str:
     """Return a phrase that suggests the known key that `key` is a typo of, or else lists all."""
-    return _nearest(key[:KEY_SHOWN], tuple(sorted(known)))
+    return _nearest(key[:KEY_LENGTH_MAX], tuple(sorted(known)))
 
 
 @lru_cache(1000)

@@ -124,7 +124,7 @@ def _apply_to_partitions(draft: Draft, resource: ConfigResource) -> None:
     A smaller min ISR lets the high watermark advance again, which clears ELRs (KIP-966) and may complete a
     reassignment. Permission for unclean elections affects the partitions that have no leader now.
     """
-    topic_id = draft.delta.topic_id(resource.name) if resource.name else None
-    for found_id, number, partition in draft.partitions():
-        if (partition.waits or partition.reassigning) and topic_id in (None, found_id):
-            draft.change(found_id, number, partition)
+    changed_topic_id = draft.delta.topic_id(resource.name) if resource.name else None
+    for topic_id, number, partition in draft.partitions():
+        if (partition.waits or partition.reassigning) and changed_topic_id in (None, topic_id):
+            draft.change(topic_id, number, partition)

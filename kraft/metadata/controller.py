@@ -61,8 +61,10 @@ _HANDLERS: Mapping[type, Callable[[Draft, Any], ControllerResult]] = {
 class Controller:
     """Decides how a request changes the metadata. Pure.
 
-    rng: for ids and placement. static: this node's static configuration by broker key, as text. secrets: for the decoy
-    key; it must be a cryptographic source.
+    Args:
+        rng: Draws ids and placements.
+        static: This node's static configuration by broker key, as text.
+        secrets: Draws the decoy key, so it must be a cryptographic source.
     """
 
     def __init__(self, rng: random.Random, static: Mapping[str, str], secrets: random.Random) -> None:
@@ -72,8 +74,8 @@ class Controller:
 
     def rebalance_interval_s(self, image: MetadataImage) -> float:
         """Return the configured interval between two RebalanceLeaders requests, in seconds."""
-        found = config_layers(image, static=self._static)
-        return float(broker_value(found, "leader.imbalance.check.interval.seconds"))
+        layers = config_layers(image, static=self._static)
+        return float(broker_value(layers, "leader.imbalance.check.interval.seconds"))
 
     def handle(
         self,
@@ -86,12 +88,16 @@ class Controller:
         stop: StopFacts = NO_STOP_FACTS,
         health: Health = HEALTHY,
     ) -> ControllerResult:
-        """Handle a request.
+        """Return the records and the reply for a request. Raises MetadataError if it is refused as a whole.
 
-        next_offset: the log offset that the records will get (it becomes the broker epoch of a registration).
-        brokers_applied: the offset that every unfenced broker has applied (BrokerLeases.lowest_offset). voters: those
-        of the metadata quorum. stop: for a heartbeat that asks to stop. Raises MetadataError (errors.py)
-        when the request as a whole is refused; there are no records then.
+        Args:
+            image: The metadata with every record proposed so far.
+            request: What a broker or the controller's I/O layer asks for.
+            next_offset: The log offset that the records will get. It becomes the broker epoch of a registration.
+            brokers_applied: The offset that every unfenced broker has applied (`BrokerLeases.lowest_offset`).
+            voters: The voters of the metadata quorum, which are not in the image.
+            stop: What is known about the other brokers, for a heartbeat that asks to stop.
+            health: The degraded brokers and links, which elections and placements avoid.
         """
         if not image.cluster_id and not isinstance(request, q.Bootstrap):
             raise NotControllerError("the cluster has no id yet: its first controller is starting")

@@ -35,10 +35,10 @@ class TopicDelta:
 
     def partition(self, number: int) -> PartitionRegistration | None:
         """Return a partition as of the records so far."""
-        found = self.changed.get(number)
-        if found is None and self.base is not None:
+        partition = self.changed.get(number)
+        if partition is None and self.base is not None:
             return self.base.partitions.get(number)
-        return found
+        return partition
 
     def freeze(self) -> TopicImage:
         """Return the topic as of the records so far."""
@@ -47,23 +47,22 @@ class TopicDelta:
 
 
 class MetadataDelta:
-    """Records replayed on top of `base`. The changes are public for reading:
-
-    changed_brokers (None: unregistered), changed_topics by id (including created ones), created_topics (their ids, in
-    order), deleted_topics (as they were in `base`; without topics created and deleted in the same batch),
-    changed_configs (resource -> all its values now), changed_quotas (entity -> all its rates), changed_acls (pattern ->
-    all its entries), changed_users (name -> all its credentials).
-    """
+    """Collects the changes of records that are replayed on top of `base`. Callers may read its public fields."""
 
     def __init__(self, base: MetadataImage) -> None:
         self.base = base
         self.cluster_id = base.cluster_id
         self.metadata_level = base.metadata_level
         self.changed_brokers: dict[int, BrokerRegistration | None] = {}
+        """None stands for a broker that was unregistered."""
         self.changed_topics: dict[UUID, TopicDelta] = {}
+        """It includes the created topics."""
         self.created_topics: dict[UUID, None] = {}
+        """An ordered set of topic ids."""
         self.deleted_topics: dict[UUID, TopicImage] = {}
+        """The topics as they were in `base`, so without those that were created and deleted in the same batch."""
         self.changed_configs: dict[ConfigResource, dict[str, str]] = {}
+        """All present values of each changed resource. The next three fields likewise hold whole values."""
         self.changed_quotas: dict[QuotaEntity, dict[str, float]] = {}
         self.changed_acls: dict[ResourcePattern, dict[AclEntry, None]] = {}
         self.changed_users: dict[str, dict[ScramMechanism, ScramCredential]] = {}
@@ -109,16 +108,16 @@ class MetadataDelta:
         """Return the id of the topic with this name."""
         if name in self._names:
             return self._names[name]
-        found = self.base.topics_by_name.get(name)
-        return None if found is None else found.topic_id
+        topic = self.base.topics_by_name.get(name)
+        return None if topic is None else topic.topic_id
 
     def topic_name(self, topic_id: UUID) -> str | None:
         """Return the name of the topic with this id."""
         changed = self.changed_topics.get(topic_id)
         if changed is not None:
             return changed.name
-        found = None if topic_id in self.deleted_topics else self.base.topics_by_id.get(topic_id)
-        return None if found is None else found.name
+        topic = None if topic_id in self.deleted_topics else self.base.topics_by_id.get(topic_id)
+        return None if topic is None else topic.name
 
     def topic_names(self) -> Iterator[str]:
         """Return the names of all topics."""
@@ -143,8 +142,8 @@ class MetadataDelta:
         changed = self.changed_topics.get(topic_id)
         if changed is not None:
             return changed.freeze().partitions
-        found = None if topic_id in self.deleted_topics else self.base.topics_by_id.get(topic_id)
-        return {} if found is None else found.partitions
+        topic = None if topic_id in self.deleted_topics else self.base.topics_by_id.get(topic_id)
+        return {} if topic is None else topic.partitions
 
     def topic_ids(self) -> Iterator[UUID]:
         """Return the ids of all topics, oldest first."""
@@ -202,9 +201,9 @@ class MetadataDelta:
             return self.base.topics_by_id, self.base.topics_by_name
         by_id = dict(self.base.topics_by_id)
         by_name = dict(self.base.topics_by_name)
-        for topic_id, gone in self.deleted_topics.items():
+        for topic_id, deleted in self.deleted_topics.items():
             del by_id[topic_id]
-            del by_name[gone.name]
+            del by_name[deleted.name]
         for topic_id, changed in self.changed_topics.items():
             by_id[topic_id] = by_name[changed.name] = changed.freeze()
         return by_id, by_name

@@ -19,7 +19,7 @@ from ottla.kraft.metadata.errors import (
     UnsupportedMetadataLevelError,
 )
 from ottla.kraft.metadata.image import BrokerRegistration, MetadataImage, PartitionRegistration
-from ottla.kraft.metadata.partition_change import NOTHING_WANTED, Facts, RequestedReplicas, partition_change
+from ottla.kraft.metadata.partition_change import NOTHING_REQUESTED, Facts, RequestedReplicas, partition_change
 from ottla.kraft.metadata.records import (
     CLUSTER,
     BrokerChange,
@@ -40,7 +40,7 @@ class ControllerResult(Struct, frozen=True):
 
 
 class Draft:
-    """Collects records on top of `image`. next_offset: the log offset that they will get."""
+    """Collects records on top of `image`. They will get the log offset `next_offset`."""
 
     def __init__(
         self,
@@ -77,9 +77,9 @@ class Draft:
     def new_uuid(self) -> UUID:
         """Return a random id that no topic has."""
         while True:
-            drawn = UUID(int=self.rng.getrandbits(128), version=4)
-            if self.delta.topic_name(drawn) is None:
-                return drawn
+            topic_id = UUID(int=self.rng.getrandbits(128), version=4)
+            if self.delta.topic_name(topic_id) is None:
+                return topic_id
 
     @property
     def eligible(self) -> frozenset[int]:
@@ -95,36 +95,38 @@ class Draft:
 
     def facts(self, topic_id: UUID) -> Facts:
         """Return the facts that elections in a topic depend on."""
-        found = self._facts.get(topic_id)
-        if found is None:
+        facts = self._facts.get(topic_id)
+        if facts is None:
             config_layers = self.config_layers(self.delta.topic_name(topic_id))
-            found = self._facts[topic_id] = Facts(
+            facts = self._facts[topic_id] = Facts(
                 self.eligible,
                 topic_value(config_layers, "min.insync.replicas"),
                 topic_value(config_layers, "unclean.leader.election.enable"),
                 {node_id: broker.broker_epoch for node_id, broker in self.delta.brokers().items()},
                 degraded=self.health.affected(),
             )
-        return found
+        return facts
 
     def change(
-        self, topic_id: UUID, number: int, partition: PartitionRegistration, wanted: RequestedReplicas = NOTHING_WANTED
+        self,
+        topic_id: UUID,
+        number: int,
+        partition: PartitionRegistration,
+        requested: RequestedReplicas = NOTHING_REQUESTED,
     ) -> PartitionChange | None:
-        """Change a partition to the wanted state, as far as it is allowed now. Returns None if there was nothing to
-        change.
-        """
-        record = partition_change(topic_id, number, partition, self.facts(topic_id), wanted)
+        """Change a partition to the requested state, as far as it is allowed now. Returns None if nothing changes."""
+        record = partition_change(topic_id, number, partition, self.facts(topic_id), requested)
         if record is not None:
             self.emit(record)
         return record
 
     def change_all(
-        self, affected: Callable[[PartitionRegistration], bool], wanted: RequestedReplicas = NOTHING_WANTED
+        self, affected: Callable[[PartitionRegistration], bool], requested: RequestedReplicas = NOTHING_REQUESTED
     ) -> None:
-        """Change every affected partition of the cluster to the wanted state, as far as it is allowed now."""
+        """Change every affected partition of the cluster to the requested state, as far as it is allowed now."""
         for topic_id, number, partition in self.partitions():
             if affected(partition):
-                self.change(topic_id, number, partition, wanted)
+                self.change(topic_id, number, partition, requested)
 
     def partitions(self) -> Iterator[tuple[UUID, int, PartitionRegistration]]:
         """Return every partition. The caller may emit records meanwhile, but none that create or delete topics."""

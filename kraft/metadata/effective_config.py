@@ -69,7 +69,7 @@ class Synonym(NamedTuple):
 
 
 class EffectiveValue(Struct, frozen=True):
-    """One key's effective value, as text. synonyms: all places where it is set, in order of precedence (KIP-226)."""
+    """One key's effective value, as text."""
 
     key: str
     value: str
@@ -77,6 +77,7 @@ class EffectiveValue(Struct, frozen=True):
     documentation: str
     read_only: bool = False
     synonyms: tuple[Synonym, ...] = ()
+    """All places where it is set, in order of precedence (KIP-226)."""
 
 
 class ConfigLayers(Struct, frozen=True):
@@ -151,39 +152,39 @@ def broker_resource(node_id: int) -> ConfigResource:
     return ConfigResource(ResourceType.BROKER, str(node_id))
 
 
-def topic_config(found: ConfigLayers) -> TopicConfig:
+def topic_config(layers: ConfigLayers) -> TopicConfig:
     """Return a topic's effective configuration, typed."""
-    return msgspec.convert({key: found.topic_value(key)[0] for key in TOPIC_KEYS}, TopicConfig, strict=False)
+    return msgspec.convert({key: layers.topic_value(key)[0] for key in TOPIC_KEYS}, TopicConfig, strict=False)
 
 
-def broker_config(found: ConfigLayers) -> BrokerConfig:
+def broker_config(layers: ConfigLayers) -> BrokerConfig:
     """Return a broker's effective configuration, typed; the defaults of topics are read through `topic_config`."""
     own = [field.encode_name for field in msgspec.structs.fields(BrokerConfig)]
-    return msgspec.convert({key: found.broker_value(key)[0] for key in own}, BrokerConfig, strict=False)
+    return msgspec.convert({key: layers.broker_value(key)[0] for key in own}, BrokerConfig, strict=False)
 
 
-def topic_value(found: ConfigLayers, key: str) -> Any:
+def topic_value(layers: ConfigLayers, key: str) -> Any:
     """Return one topic key's effective value, typed."""
-    return TOPIC_KEYS[key].parse(found.topic_value(key)[0])
+    return TOPIC_KEYS[key].parse(layers.topic_value(key)[0])
 
 
-def broker_value(found: ConfigLayers, key: str) -> Any:
+def broker_value(layers: ConfigLayers, key: str) -> Any:
     """Return one broker key's effective value, typed."""
-    return BROKER_KEYS[key].parse(found.broker_value(key)[0])
+    return BROKER_KEYS[key].parse(layers.broker_value(key)[0])
 
 
-def describe_topic(found: ConfigLayers) -> list[EffectiveValue]:
+def describe_topic(layers: ConfigLayers) -> list[EffectiveValue]:
     """Return every key of a topic with its value and source."""
     return [
-        EffectiveValue(key, *found.topic_value(key), definition.documentation, synonyms=found.topic_synonyms(key))
+        EffectiveValue(key, *layers.topic_value(key), definition.documentation, synonyms=layers.topic_synonyms(key))
         for key, definition in TOPIC_KEYS.items()
     ]
 
 
-def describe_broker(found: ConfigLayers) -> list[EffectiveValue]:
+def describe_broker(layers: ConfigLayers) -> list[EffectiveValue]:
     """Return every dynamic key of a broker with its value and source."""
     return [
-        EffectiveValue(key, *found.broker_value(key), definition.documentation, synonyms=found.broker_synonyms(key))
+        EffectiveValue(key, *layers.broker_value(key), definition.documentation, synonyms=layers.broker_synonyms(key))
         for key, definition in BROKER_KEYS.items()
     ]
 
@@ -202,8 +203,8 @@ def check(resource: ConfigResource, key: str, value: str | None) -> Definition:
         if reason := refusal_reason(key):
             raise InvalidConfigError(f"{key} is not supported: {reason}")
         if key in OTHER_SPELLINGS:
-            ours = OTHER_SPELLINGS[key]
-            advice = f"; set {ours} to the same time in milliseconds" if ours in BROKER_KEYS else ""
+            canonical_key = OTHER_SPELLINGS[key]
+            advice = f"; set {canonical_key} to the same time in milliseconds" if canonical_key in BROKER_KEYS else ""
             raise InvalidConfigError(f"{key} can be set only when a node starts{advice}")
         definition = lookup(BROKER_KEYS, key, "broker")
         if resource != CLUSTER and key in CLUSTER_ONLY_KEYS:
@@ -223,16 +224,16 @@ def _topic_definition(key: str) -> Definition:
     return lookup(TOPIC_KEYS, key, "topic")
 
 
-def check_together(found: ConfigLayers) -> None:
+def check_together(layers: ConfigLayers) -> None:
     """Check that a topic's values are compatible. Raises InvalidConfigError."""
-    least, most = (topic_value(found, f"{each}.compaction.lag.ms") for each in ("min", "max"))
-    if least > most:
+    min_ms, max_ms = (topic_value(layers, f"{bound}.compaction.lag.ms") for bound in ("min", "max"))
+    if min_ms > max_ms:
         raise InvalidConfigError(
-            f"min.compaction.lag.ms={least} exceeds max.compaction.lag.ms={most}: records would have to be compacted "
-            "before that is allowed"
+            f"min.compaction.lag.ms={min_ms} exceeds max.compaction.lag.ms={max_ms}: records would have to be "
+            "compacted before that is allowed"
         )
-    if topic_value(found, TIERED_KEY):
-        _check_tiered(found)
+    if topic_value(layers, TIERED_KEY):
+        _check_tiered(layers)
 
 
 def _check_tiered(layers: ConfigLayers) -> None:
@@ -256,11 +257,11 @@ def store_url(image: MetadataImage) -> str:
 
 def ignored_static(image: MetadataImage, static: Mapping[str, str]) -> list[str]:
     """Return the broker keys in `static` that have no effect, because the metadata log has another value."""
-    found = config_layers(image, static=static)
+    layers = config_layers(image, static=static)
     return [
         key
         for key in sorted(CLUSTER_ONLY_KEYS & static.keys())
-        if broker_value(found, key) != BROKER_KEYS[key].parse(static[key])
+        if broker_value(layers, key) != BROKER_KEYS[key].parse(static[key])
     ]
 
 

@@ -57,20 +57,20 @@ def _elect_or_refuse(draft: Draft, topic: str, number: int, *, unclean: bool) ->
 
 def _elect(draft: Draft, topic: str, number: int, *, unclean: bool) -> int:
     topic_id, partition = draft.known_partition(topic, number)
-    named = f"partition {number} of topic {topic!r}"
+    label = f"partition {number} of topic {topic!r}"
     preferred = partition.preferred_leader
     if not _needed(partition, unclean=unclean):
-        raise ElectionNotNeededError(f"{named} is already led by {partition.leader}")
+        raise ElectionNotNeededError(f"{label} is already led by {partition.leader}")
     change = draft.change(topic_id, number, partition, UNCLEAN if unclean else PREFERRED)
     leader = partition.leader if change is None or change.leader is None else change.leader
     if unclean and partition.reassigning:
         # The new leader may be the last step that the reassignment waited for.
         draft.change(topic_id, number, draft.known_partition(topic, number)[1])
     if unclean and leader == NO_LEADER:
-        raise EligibleLeadersNotAvailableError(f"{named}: none of its replicas {list(partition.replicas)} is alive")
+        raise EligibleLeadersNotAvailableError(f"{label}: none of its replicas {list(partition.replicas)} is alive")
     if not unclean and leader != preferred:
         state = "degraded" if preferred in partition.isr else f"not in the ISR {list(partition.isr)}"
-        raise PreferredLeaderNotAvailableError(f"{named}: its preferred leader {preferred} is {state}")
+        raise PreferredLeaderNotAvailableError(f"{label}: its preferred leader {preferred} is {state}")
     return leader
 
 
@@ -121,8 +121,8 @@ def _hand_over(draft: Draft, topic_id: UUID, number: int, partition: PartitionRe
     facts = structs.replace(draft.facts(topic_id), unclean_allowed=False)
     if successor not in partition.isr:
         facts = structs.replace(facts, eligible=(successor,))
-    wanted = RequestedReplicas(spared=frozenset(partition.replicas) - {successor})
-    record = partition_change(topic_id, number, partition, facts, wanted)
+    requested = RequestedReplicas(spared=frozenset(partition.replicas) - {successor})
+    record = partition_change(topic_id, number, partition, facts, requested)
     if record is None or record.leader != successor:
         return False
     draft.emit(record)

@@ -186,7 +186,7 @@ class UnsupportedMetadataLevelError(MetadataError):
 
     @classmethod
     def of_feature(cls, what: str, needed: int, level: int) -> "UnsupportedMetadataLevelError":
-        """Return the error for a feature that the cluster's level does not have yet. what: its name, in the plural."""
+        """Return the error for a feature that the cluster's level lacks. `what` is its name, in the plural."""
         return cls(
             f"{what} need the metadata level {needed}, the cluster is at {level}: upgrade all nodes, then run "
             f"`ottla cluster raise-level {needed}`"

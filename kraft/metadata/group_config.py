@@ -32,8 +32,8 @@ class GroupSettingLimits(NamedTuple):
     """The broker keys of the default, the minimum and the maximum."""
 
     default: str
-    least: str
-    most: str
+    minimum: str
+    maximum: str
 
 
 GROUP_KEYS = types.MappingProxyType(definitions(GroupConfig))
@@ -54,37 +54,39 @@ GROUP_LIMITS = types.MappingProxyType(
 )
 
 
-def check_group(resource: ConfigResource, values: Mapping[str, str], found: ConfigLayers) -> None:
+def check_group(resource: ConfigResource, values: Mapping[str, str], layers: ConfigLayers) -> None:
     """Validate all values that are set on a group. Raises InvalidConfigError, InvalidRequestError."""
     if not resource.name:
         raise InvalidRequestError("there are no settings for all groups here: set group.consumer.* on the brokers")
     for key, text in values.items():
         value = lookup(GROUP_KEYS, key, "group").parse(text)
         limits = GROUP_LIMITS[key]
-        least, most = broker_value(found, limits.least), broker_value(found, limits.most)
-        if not least <= value <= most:
-            raise InvalidConfigError(f"{key}={value}: must be between {limits.least}={least} and {limits.most}={most}")
-    heartbeat, session = group_value(values, found, HEARTBEAT), group_value(values, found, SESSION)
+        minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
+        if not minimum <= value <= maximum:
+            raise InvalidConfigError(
+                f"{key}={value}: must be between {limits.minimum}={minimum} and {limits.maximum}={maximum}"
+            )
+    heartbeat, session = group_value(values, layers, HEARTBEAT), group_value(values, layers, SESSION)
     if session <= heartbeat:
         raise InvalidConfigError(f"{SESSION} of {session} must be more than {HEARTBEAT}, which is {heartbeat}")
 
 
-def describe_group(values: Mapping[str, str], found: ConfigLayers) -> list[EffectiveValue]:
+def describe_group(values: Mapping[str, str], layers: ConfigLayers) -> list[EffectiveValue]:
     """Return every key of a group with its value and source; `values` are the group's own."""
     described = []
     for key, definition in GROUP_KEYS.items():
         own = (Synonym(key, values[key], ConfigSource.GROUP),) if key in values else ()
-        places = own + found.broker_synonyms(GROUP_LIMITS[key].default)
+        places = own + layers.broker_synonyms(GROUP_LIMITS[key].default)
         described.append(
             EffectiveValue(key, places[0].value, places[0].source, definition.documentation, synonyms=places)
         )
     return described
 
 
-def group_value(values: Mapping[str, str], found: ConfigLayers, key: str) -> int:
+def group_value(values: Mapping[str, str], layers: ConfigLayers, key: str) -> int:
     """Return a group's effective value, within the present limits."""
     limits = GROUP_LIMITS[key]
     text = values.get(key)
-    value: int = broker_value(found, limits.default) if text is None else GROUP_KEYS[key].parse(text)
-    least, most = broker_value(found, limits.least), broker_value(found, limits.most)
-    return int(max(least, min(value, most)))
+    value: int = broker_value(layers, limits.default) if text is None else GROUP_KEYS[key].parse(text)
+    minimum, maximum = broker_value(layers, limits.minimum), broker_value(layers, limits.maximum)
+    return int(max(minimum, min(value, maximum)))

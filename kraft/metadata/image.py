@@ -13,7 +13,7 @@ from uuid import UUID
 from msgspec import Struct
 
 from ottla.common.hosts import Hosts
-from ottla.kraft.metadata.acls import Acls, each_acl
+from ottla.kraft.metadata.acls import Acls, iter_acls
 from ottla.kraft.metadata.records import (
     CLUSTER,
     NIL_ID,
@@ -129,13 +129,10 @@ class TopicImage(Struct, frozen=True):
 
 
 class MetadataImage(Struct, frozen=True, kw_only=True):
-    """All metadata, as of (offset, term) of the metadata log.
-
-    cluster_id: empty if no controller was ever elected. term_starts: the first entries of the last terms. decoy_key:
-    empty if the cluster has never had a SCRAM credential.
-    """
+    """All metadata, as of (offset, term) of the metadata log."""
 
     cluster_id: str = ""
+    """Empty if no controller was ever elected."""
     metadata_level: int = 0
     brokers: Mapping[int, BrokerRegistration] = {}
     topics_by_id: Mapping[UUID, TopicImage] = {}
@@ -145,12 +142,14 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
     acls: Acls = {}
     scram_credentials: ScramCredentials = {}
     decoy_key: bytes = b""
+    """Empty if the cluster has never had a SCRAM credential."""
     last_producer_ids: ProducerIds | None = None
     unclean_elections: int = 0
     remote_logs: Mapping[UUID, Mapping[int, RemoteLog]] = {}
     last_restore_point: LastRestorePoint = LastRestorePoint()
     restore: RestoreState = RestoreState()
     term_starts: tuple[TermStart, ...] = ()
+    """The first entries of the last terms."""
     offset: int = -1
     term: int = 0
 
@@ -190,8 +189,8 @@ class MetadataImage(Struct, frozen=True, kw_only=True):
 
     def partition(self, topic: str | UUID, partition: int) -> PartitionRegistration | None:
         """Return a partition by its topic's name or id and its number."""
-        found = self.topic(topic)
-        return None if found is None else found.partitions.get(partition)
+        topic_image = self.topic(topic)
+        return None if topic_image is None else topic_image.partitions.get(partition)
 
     def partitions(self) -> Iterator[tuple[TopicImage, int, PartitionRegistration]]:
         """Return every partition of every topic, in the order in which the topics were created."""
@@ -255,7 +254,7 @@ def changed_configs(old: Configs, new: Configs) -> Mapping[ResourceType, Abstrac
 
     Every type is a key of the result. Unchanged settings are the same object in both images.
     """
-    changed: dict[ResourceType, set[str]] = {each: set() for each in ResourceType}
+    changed: dict[ResourceType, set[str]] = {resource_type: set() for resource_type in ResourceType}
     if old is not new:
         for resource, values in new.items():
             if old.get(resource) is not values:
@@ -306,7 +305,7 @@ def _topic_records(image: MetadataImage) -> Iterator[Record]:
 
 
 def _security_records(image: MetadataImage) -> Iterator[Record]:
-    for acl in each_acl(image.acls):
+    for acl in iter_acls(image.acls):
         yield AccessControlEntry(acl=acl)
     for user, credentials in image.scram_credentials.items():
         for mechanism, credential in credentials.items():

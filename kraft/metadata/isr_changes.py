@@ -56,32 +56,38 @@ def discard_logs(draft: Draft, request: DiscardLogs) -> ControllerResult:
     BrokerNotRegisteredError, StaleBrokerEpochError.
     """
     draft.caller(request.node_id, request.broker_epoch)
-    wanted = RequestedReplicas(emptied=frozenset([request.node_id]), ends_epoch=True)
+    requested = RequestedReplicas(emptied=frozenset([request.node_id]), ends_epoch=True)
     discarded = []
     for topic_id, number in request.partitions:
         partition = draft.find_partition(topic_id, number)
-        if partition and request.node_id in partition.replicas and partition.leader in draft.eligible - wanted.emptied:
-            draft.change(topic_id, number, partition, wanted)
+        if (
+            partition
+            and request.node_id in partition.replicas
+            and partition.leader in draft.eligible - requested.emptied
+        ):
+            draft.change(topic_id, number, partition, requested)
             discarded.append((topic_id, number))
     return draft.result(LogsDiscarded(partitions=tuple(discarded)))
 
 
 def _alter(draft: Draft, leader: int, proposal: IsrProposal) -> AlteredPartition:
     partition = _known_partition(draft, proposal)
-    _check_picture(leader, partition, proposal)
+    _check_epochs(leader, partition, proposal)
     if proposal.log_lost:
         return _replace_leader(draft, leader, partition, proposal)
     _check_members(draft, leader, partition, proposal)
     isr = tuple(member.node_id for member in proposal.isr)
     if draft.change(proposal.topic_id, proposal.partition, partition, RequestedReplicas(isr=isr)) is None:
-        draft.emit(_only_epoch(partition, proposal))
-    now = _known_partition(draft, proposal)
+        draft.emit(_epoch_bump(partition, proposal))
+    updated = _known_partition(draft, proposal)
     refusal = None
-    if now.leader != leader:
+    if updated.leader != leader:
         refusal = Refusal.of(
-            NewLeaderElectedError(f"{_named(proposal)}: the ISR {isr} completed a reassignment, {now.leader} leads now")
+            NewLeaderElectedError(
+                f"{_partition_label(proposal)}: the ISR {isr} completed a reassignment, {updated.leader} leads now"
+            )
         )
-    return _altered(now, proposal, refusal)
+    return _altered(updated, proposal, refusal)
 
 
 def _replace_leader(
@@ -101,25 +107,28 @@ def _replace_leader(
     can_compare = len(draft.eligible.intersection(partition.elr)) > 1
     if record is None or record.leader is None or (record.leader == NO_LEADER and not can_compare):
         raise IneligibleReplicaError(
-            f"{_named(proposal)}: no other live replica has all acknowledged records, {leader} remains the leader"
+            f"{_partition_label(proposal)}: no other live replica has all acknowledged records, "
+            f"{leader} remains the leader"
         )
     draft.emit(record)
     return _altered(_known_partition(draft, proposal), proposal)
 
 
-def _altered(now: PartitionRegistration, proposal: IsrProposal, refusal: Refusal | None = None) -> AlteredPartition:
+def _altered(
+    partition: PartitionRegistration, proposal: IsrProposal, refusal: Refusal | None = None
+) -> AlteredPartition:
     return AlteredPartition(
         topic_id=proposal.topic_id,
         partition=proposal.partition,
-        leader=now.leader,
-        leader_epoch=now.leader_epoch,
-        partition_epoch=now.partition_epoch,
-        isr=now.isr,
+        leader=partition.leader,
+        leader_epoch=partition.leader_epoch,
+        partition_epoch=partition.partition_epoch,
+        isr=partition.isr,
         refusal=refusal,
     )
 
 
-def _only_epoch(partition: PartitionRegistration, proposal: IsrProposal) -> PartitionChange:
+def _epoch_bump(partition: PartitionRegistration, proposal: IsrProposal) -> PartitionChange:
     """Keep the ISR but raise the epoch, so that earlier proposals become invalid."""
     return PartitionChange(
         topic_id=proposal.topic_id, partition=proposal.partition, partition_epoch=partition.partition_epoch + 1
@@ -131,54 +140,54 @@ def _known_partition(draft: Draft, proposal: IsrProposal) -> PartitionRegistrati
         raise UnknownTopicIdError(f"no topic has the id {proposal.topic_id}")
     partition = draft.delta.partition(proposal.topic_id, proposal.partition)
     if partition is None:
-        raise UnknownTopicError(f"there is no {_named(proposal)}")
+        raise UnknownTopicError(f"there is no {_partition_label(proposal)}")
     return partition
 
 
-def _check_picture(leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> None:
+def _check_epochs(leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> None:
     """Check that the proposal is based on the present state of the partition."""
-    named = _named(proposal)
+    label = _partition_label(proposal)
     epochs = f"leader epoch {proposal.leader_epoch}, partition epoch {proposal.partition_epoch}"
     known = f"leader epoch {partition.leader_epoch}, partition epoch {partition.partition_epoch}"
     if proposal.leader_epoch > partition.leader_epoch or proposal.partition_epoch > partition.partition_epoch:
         raise NotControllerError(
-            f"{named}: {epochs} are newer than this controller's {known}: another controller is active"
+            f"{label}: {epochs} are newer than this controller's {known}: another controller is active"
         )
     if proposal.leader_epoch < partition.leader_epoch:
-        raise FencedLeaderEpochError(f"{named}: {epochs} are not current, which is {known}")
+        raise FencedLeaderEpochError(f"{label}: {epochs} are not current, which is {known}")
     if leader != partition.leader:
-        raise InvalidRequestError(f"{named}: broker {leader} does not lead it in {epochs}, {partition.leader} does")
+        raise InvalidRequestError(f"{label}: broker {leader} does not lead it in {epochs}, {partition.leader} does")
     if proposal.partition_epoch < partition.partition_epoch:
-        raise InvalidUpdateVersionError(f"{named}: {epochs} are not current, which is {known}")
+        raise InvalidUpdateVersionError(f"{label}: {epochs} are not current, which is {known}")
 
 
 def _check_members(draft: Draft, leader: int, partition: PartitionRegistration, proposal: IsrProposal) -> None:
-    named = _named(proposal)
+    label = _partition_label(proposal)
     members = [member.node_id for member in proposal.isr]
     not_assigned = [member for member in members if member not in partition.replicas]
     if not_assigned or len(set(members)) != len(members):
-        raise InvalidRequestError(f"{named}: the ISR {members} is not a set of its replicas {list(partition.replicas)}")
+        raise InvalidRequestError(f"{label}: the ISR {members} is not a set of its replicas {list(partition.replicas)}")
     if leader not in members:
-        raise InvalidRequestError(f"{named}: the ISR {members} lacks its leader {leader}")
+        raise InvalidRequestError(f"{label}: the ISR {members} lacks its leader {leader}")
     for member in proposal.isr:
-        _check_member(draft, partition, member, named)
+        _check_member(draft, partition, member, label)
 
 
-def _check_member(draft: Draft, partition: PartitionRegistration, member: IsrMember, named: str) -> None:
+def _check_member(draft: Draft, partition: PartitionRegistration, member: IsrMember, label: str) -> None:
     """Check that a member is alive, not shutting down, and the incarnation that the leader saw catch up."""
     broker = draft.delta.broker(member.node_id)
     if broker is None:
-        raise IneligibleReplicaError(f"{named}: replica {member.node_id} cannot be in the ISR: it is not registered")
+        raise IneligibleReplicaError(f"{label}: replica {member.node_id} cannot be in the ISR: it is not registered")
     if not broker.eligible:
         state = "fenced" if broker.fenced else "shutting down"
-        raise IneligibleReplicaError(f"{named}: replica {member.node_id} cannot be in the ISR: it is {state}")
-    unsaid = member.broker_epoch == -1 and member.node_id in partition.isr
-    if not unsaid and member.broker_epoch != broker.broker_epoch:
+        raise IneligibleReplicaError(f"{label}: replica {member.node_id} cannot be in the ISR: it is {state}")
+    is_epoch_omitted = member.broker_epoch == -1 and member.node_id in partition.isr
+    if not is_epoch_omitted and member.broker_epoch != broker.broker_epoch:
         raise IneligibleReplicaError(
-            f"{named}: replica {member.node_id} cannot be in the ISR: the leader saw its broker epoch "
+            f"{label}: replica {member.node_id} cannot be in the ISR: the leader saw its broker epoch "
             f"{member.broker_epoch}, it is registered with {broker.broker_epoch}"
         )
 
 
-def _named(proposal: IsrProposal) -> str:
+def _partition_label(proposal: IsrProposal) -> str:
     return f"partition {proposal.partition} of topic {proposal.topic_id}"

@@ -9,7 +9,7 @@ from functools import cache
 from types import MappingProxyType
 from typing import NamedTuple
 
-from ottla.kraft.metadata.config_engine import KEY_SHOWN
+from ottla.kraft.metadata.config_engine import KEY_LENGTH_MAX
 
 OTHER_SPELLINGS = MappingProxyType(
     {
@@ -74,14 +74,13 @@ IGNORED = MappingProxyType(
 
 
 class RefusedKeys(NamedTuple):
-    """Keys that cannot be ignored without a change of safety or behaviour.
-
-    keys: separated by white space. harmless: the values that ask for what Ottla does anyway, besides the empty one.
-    """
+    """Keys that cannot be ignored without a change of safety or behaviour."""
 
     keys: str
+    """They are separated by white space."""
     reason: str
     harmless: tuple[str, ...] = ()
+    """The values that ask for what Ottla does anyway, besides the empty one."""
 
 
 REFUSED = (
@@ -178,7 +177,7 @@ def _refused(key: str) -> RefusedKeys | None:
 
 
 def _is_among(key: str, keys: str) -> bool:
-    return len(key) <= KEY_SHOWN and _pattern(keys).match(key) is not None
+    return len(key) <= KEY_LENGTH_MAX and _pattern(keys).match(key) is not None
 
 
 @cache

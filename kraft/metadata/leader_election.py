@@ -18,19 +18,18 @@ from ottla.kraft.metadata.records import NO_LEADER
 
 
 class Election(Enum):
-    """The purpose of an election.
-
-    ONLINE: any replica that may lead, the present leader if possible. PREFERRED: the first replica if it may lead.
-    UNCLEAN: like ONLINE, and any live replica rather than none.
-    """
+    """The purpose of an election."""
 
     ONLINE = "online"
+    """Elect any replica that may lead, the present leader if possible."""
     PREFERRED = "preferred"
+    """Elect the first replica if it may lead."""
     UNCLEAN = "unclean"
+    """Like ONLINE, but elect any live replica rather than none."""
 
 
 class Elected(Struct, frozen=True):
-    """A partition's new leader. isr and elr: those under the new leader."""
+    """A partition's new leader, with the ISR and the ELR under it."""
 
     leader: int
     isr: tuple[int, ...]
@@ -51,11 +50,19 @@ def elect(
     restarted: Container[int] = (),
     most_complete: int | None = None,
 ) -> Elected:
-    """Choose a leader among `replicas`, in their order of preference.
+    """Choose a leader, or NO_LEADER if no replica may lead.
 
-    isr, elr: the wanted ones, without dead brokers. spared: replicas that become leader only if no other in-sync
-    replica can. restarted: the members of `elr` that have restarted since they were in sync. most_complete: the replica
-    with the best log, if the logs were compared.
+    Args:
+        old: The partition before the change.
+        replicas: The new assignment, in the order of preference.
+        isr: The requested ISR, without dead brokers.
+        elr: The ELR that goes with that ISR.
+        eligible: The brokers that are unfenced and not shutting down.
+        election: The purpose of the election.
+        unclean_allowed: The topic's `unclean.leader.election.enable`.
+        spared: Replicas that become leader only if no other in-sync replica can.
+        restarted: The members of `elr` that have restarted since they were in sync.
+        most_complete: The replica with the best log, if the logs were compared.
     """
     alive = [replica for replica in replicas if replica in eligible]
     in_sync = [replica for replica in alive if replica in isr]

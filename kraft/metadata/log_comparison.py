@@ -55,7 +55,7 @@ class LeaderlessPartition(NamedTuple):
 
 
 def leaderless_partitions(image: MetadataImage, static: Mapping[str, str]) -> list[LeaderlessPartition]:
-    """Return the partitions without a leader. static: this node's static configuration."""
+    """Return the partitions without a leader. `static` is this node's static configuration."""
     leaderless = []
     for topic, number, partition in image.partitions():
         if partition.leader != NO_LEADER:

@@ -1,5 +1,4 @@
-"""Computes a partition's next state from its present state, the facts and the wanted change: one PartitionChange, or
-none.
+"""Computes a partition's next state from its present state, the facts and the requested change.
 
 Every change of ISR, leader or assignment is made here, so that the rules hold whatever the cause (based on Kafka's
 PartitionChangeBuilder; KIP-455, KIP-841, KIP-966):
@@ -25,38 +24,36 @@ NOBODY: frozenset[int] = frozenset()
 
 
 class Facts(Struct, frozen=True):
-    """Facts that apply to all partitions of a topic.
-
-    eligible: brokers that may lead and be in an ISR. min_isr: the topic's min.insync.replicas. unclean_allowed: its
-    unclean.leader.election.enable.
-    """
+    """Facts that apply to all partitions of a topic."""
 
     eligible: Container[int]
+    """The brokers that may lead and be in an ISR."""
     min_isr: int = 1
+    """The topic's `min.insync.replicas`."""
     unclean_allowed: bool = False
+    """The topic's `unclean.leader.election.enable`."""
     broker_epochs: Mapping[int, int] = {}
-    """Of the registered brokers, by node id."""
+    """The epoch of each registered broker, by node id."""
     degraded: frozenset[int] = NOBODY
     """These brokers become leader only if no other in-sync replica can. One that leads already stays."""
 
 
 class RequestedReplicas(Struct, frozen=True, kw_only=True):
-    """The wanted change; None keeps a field as it is.
-
-    lost: replicas whose disk lost some acknowledged records. emptied: replicas that lost all of them. spared:
-    replicas that become leader only if no other in-sync replica can. most_complete: the replica with the best
-    log, if the logs were compared.
-    """
+    """The requested change; None keeps a field as it is."""
 
     isr: tuple[int, ...] | None = None
     replicas: tuple[int, ...] | None = None
     adding: tuple[int, ...] | None = None
     removing: tuple[int, ...] | None = None
     lost: frozenset[int] = NOBODY
+    """Replicas whose disk has lost some acknowledged records."""
     emptied: frozenset[int] = NOBODY
+    """Replicas that have lost all of them."""
     spared: frozenset[int] = NOBODY
+    """Replicas that become leader only if no other in-sync replica can."""
     election: Election = Election.ONLINE
     most_complete: int | None = None
+    """The replica with the best log, if the logs were compared."""
     ends_epoch: bool = False
     """Begin a new leader epoch even with the same leader, which then forgets how far its followers are."""
 
@@ -66,7 +63,7 @@ class RequestedReplicas(Struct, frozen=True, kw_only=True):
         return self.lost | self.emptied
 
 
-NOTHING_WANTED = RequestedReplicas()
+NOTHING_REQUESTED = RequestedReplicas()
 
 
 def effective_min_isr(min_insync_replicas: int, replicas: int) -> int:
@@ -75,16 +72,20 @@ def effective_min_isr(min_insync_replicas: int, replicas: int) -> int:
 
 
 def partition_change(
-    topic_id: UUID, number: int, old: PartitionRegistration, facts: Facts, wanted: RequestedReplicas = NOTHING_WANTED
+    topic_id: UUID,
+    number: int,
+    old: PartitionRegistration,
+    facts: Facts,
+    requested: RequestedReplicas = NOTHING_REQUESTED,
 ) -> PartitionChange | None:
-    """Return the record that changes a partition from `old` to the wanted state, as far as allowed; None if nothing
+    """Return the record that changes a partition from `old` to the requested state, as far as allowed; None if nothing
     changes.
     """
-    replicas = old.replicas if wanted.replicas is None else wanted.replicas
-    adding = old.adding if wanted.adding is None else wanted.adding
-    removing = old.removing if wanted.removing is None else wanted.removing
-    isr = _eligible_isr(old.isr if wanted.isr is None else wanted.isr, replicas, facts, wanted)
-    if _complete(isr, replicas, adding, removing, facts.min_isr):
+    replicas = old.replicas if requested.replicas is None else requested.replicas
+    adding = old.adding if requested.adding is None else requested.adding
+    removing = old.removing if requested.removing is None else requested.removing
+    isr = _eligible_isr(old.isr if requested.isr is None else requested.isr, replicas, facts, requested)
+    if _is_reassignment_complete(isr, replicas, adding, removing, facts.min_isr):
         replicas = tuple(replica for replica in replicas if replica not in removing)
         isr = tuple(member for member in isr if member in replicas)
         adding = removing = ()
@@ -93,12 +94,12 @@ def partition_change(
         old,
         replicas=replicas,
         isr=isr,
-        elr=_elr(old, isr, replicas, facts.min_isr, wanted.untrusted),
+        elr=_elr(old, isr, replicas, facts.min_isr, requested.untrusted),
         eligible=facts.eligible,
-        election=wanted.election,
-        spared=wanted.spared or facts.degraded - {old.leader},
+        election=requested.election,
+        spared=requested.spared or facts.degraded - {old.leader},
         restarted=[member for member in old.elr if elr_epochs.get(member) != facts.broker_epochs.get(member)],
-        most_complete=wanted.most_complete,
+        most_complete=requested.most_complete,
         unclean_allowed=facts.unclean_allowed,
     )
     enough = len(elected.isr) >= effective_min_isr(facts.min_isr, len(replicas))
@@ -110,13 +111,13 @@ def partition_change(
         "elr_epochs": tuple((member, elr_epochs[member]) for member in elr if member in elr_epochs),
         "last_known_elr": ()
         if enough or elected.unclean
-        else _last_known(old, {*elected.isr, *elr}, replicas, wanted.emptied),
+        else _last_known_elr(old, {*elected.isr, *elr}, replicas, requested.emptied),
         "leader": elected.leader,
         "adding": adding,
         "removing": removing,
     }
     dropped = any(replica not in replicas for replica in old.replicas)
-    if elected.leader != old.leader or dropped or wanted.ends_epoch:
+    if elected.leader != old.leader or dropped or requested.ends_epoch:
         new["leader_epoch"] = old.leader_epoch + 1
     if elected.unclean:
         new["unclean_epoch"] = old.leader_epoch + 1
@@ -124,17 +125,17 @@ def partition_change(
 
 
 def _eligible_isr(
-    members: tuple[int, ...], replicas: tuple[int, ...], facts: Facts, wanted: RequestedReplicas
+    members: tuple[int, ...], replicas: tuple[int, ...], facts: Facts, requested: RequestedReplicas
 ) -> tuple[int, ...]:
-    """Return the wanted ISR without ineligible brokers, in the order of the assignment."""
+    """Return the requested ISR without ineligible brokers, in the order of the assignment."""
     return tuple(
         replica
         for replica in replicas
-        if replica in members and replica in facts.eligible and replica not in wanted.untrusted
+        if replica in members and replica in facts.eligible and replica not in requested.untrusted
     )
 
 
-def _complete(
+def _is_reassignment_complete(
     isr: tuple[int, ...], replicas: tuple[int, ...], adding: tuple[int, ...], removing: tuple[int, ...], min_isr: int
 ) -> bool:
     """Return whether a reassignment is complete: all new replicas are in sync, and removing the old ones keeps the min
@@ -165,17 +166,17 @@ def _elr_epochs(old: PartitionRegistration, facts: Facts) -> dict[int, int]:
     return dict(old.elr_epochs) | {member: epochs[member] for member in old.isr if member in epochs}
 
 
-def _last_known(
+def _last_known_elr(
     old: PartitionRegistration, trusted: Container[int], replicas: tuple[int, ...], emptied: frozenset[int]
 ) -> tuple[int, ...]:
     """Return the other replicas, probably the most complete first: those in the ISR or ELR until now, then those that
     were in them before. If there are none because a replica has lost everything, return all that are not being added.
     """
-    others = [each for each in replicas if each not in trusted and each not in emptied]
-    until_now = [each for each in others if each in old.elr or each in old.isr]
-    before = [each for each in old.last_known_elr if each in others and each not in until_now]
+    others = [replica for replica in replicas if replica not in trusted and replica not in emptied]
+    until_now = [replica for replica in others if replica in old.elr or replica in old.isr]
+    before = [replica for replica in old.last_known_elr if replica in others and replica not in until_now]
     if emptied and not until_now and not before:
-        return tuple(each for each in others if each not in old.adding)
+        return tuple(replica for replica in others if replica not in old.adding)
     return (*until_now, *before)
 
 

@@ -43,27 +43,29 @@ def ongoing_reassignments(image: MetadataImage) -> Iterator[OngoingReassignment]
 def alter_reassignments(draft: Draft, request: AlterPartitionReassignments) -> ControllerResult:
     """Begin, replace or cancel reassignments; each succeeds or fails by itself."""
     altered = []
-    for wanted in request.reassignments:
+    for reassignment in request.reassignments:
         refusal = None
         try:
-            topic_id, partition = draft.known_partition(wanted.topic, wanted.partition)
-            if wanted.replicas:
-                _start_reassignment(draft, topic_id, partition, wanted)
+            topic_id, partition = draft.known_partition(reassignment.topic, reassignment.partition)
+            if reassignment.replicas:
+                _start_reassignment(draft, topic_id, partition, reassignment)
             else:
-                _cancel(draft, topic_id, partition, wanted)
+                _cancel(draft, topic_id, partition, reassignment)
         except MetadataError as error:
             refusal = Refusal.of(error)
-        altered.append(AlteredReassignment(topic=wanted.topic, partition=wanted.partition, refusal=refusal))
+        altered.append(AlteredReassignment(topic=reassignment.topic, partition=reassignment.partition, refusal=refusal))
     return draft.result(ReassignmentsAltered(partitions=tuple(altered)))
 
 
-def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
+def _start_reassignment(
+    draft: Draft, topic_id: UUID, partition: PartitionRegistration, reassignment: Reassignment
+) -> None:
     """Begin a reassignment, or replace the present one. Replicas that the present one was adding are removed at once,
     unless they are still wanted or are in the ISR or ELR.
     """
-    target = wanted.replicas
+    target = reassignment.replicas
     original = [replica for replica in partition.replicas if replica not in partition.adding]
-    check_replicas(draft, wanted.topic, target, original)
+    check_replicas(draft, reassignment.topic, target, original)
     holders = partition.isr + partition.elr
     leaving = tuple(
         replica
@@ -72,7 +74,7 @@ def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegist
     )
     draft.change(
         topic_id,
-        wanted.partition,
+        reassignment.partition,
         partition,
         RequestedReplicas(
             replicas=target + leaving,
@@ -82,15 +84,17 @@ def _start_reassignment(draft: Draft, topic_id: UUID, partition: PartitionRegist
     )
 
 
-def _cancel(draft: Draft, topic_id: UUID, partition: PartitionRegistration, wanted: Reassignment) -> None:
-    named = f"partition {wanted.partition} of topic {wanted.topic!r}"
+def _cancel(draft: Draft, topic_id: UUID, partition: PartitionRegistration, reassignment: Reassignment) -> None:
+    label = f"partition {reassignment.partition} of topic {reassignment.topic!r}"
     if not partition.reassigning:
-        raise NoReassignmentInProgressError(f"{named} has no reassignment to cancel")
+        raise NoReassignmentInProgressError(f"{label} has no reassignment to cancel")
     replicas = tuple(replica for replica in partition.replicas if replica not in partition.adding)
     holders = partition.isr or partition.elr
     if not any(replica in holders for replica in replicas):
         raise InvalidReplicaAssignmentError(
-            f"{named}: cancelling would leave the replicas {list(replicas)}, none of which has all acknowledged "
+            f"{label}: cancelling would leave the replicas {list(replicas)}, none of which has all acknowledged "
             "records; wait until one is in sync or let the reassignment complete"
         )
-    draft.change(topic_id, wanted.partition, partition, RequestedReplicas(replicas=replicas, adding=(), removing=()))
+    draft.change(
+        topic_id, reassignment.partition, partition, RequestedReplicas(replicas=replicas, adding=(), removing=())
+    )

@@ -72,13 +72,12 @@ class ConfigResource(NamedTuple):
 
 
 class QuotaPart(NamedTuple):
-    """One part of a quota's entity.
-
-    kind: `user` or `client-id`. name: None means all that have no quota of their own.
-    """
+    """One part of a quota's entity."""
 
     kind: str
+    """`user`, `client-id` or `ip`."""
     name: str | None
+    """None means all that have no quota of their own."""
 
 
 QuotaEntity = tuple[QuotaPart, ...]
@@ -98,37 +97,34 @@ class FeatureLevel(_Record, frozen=True, tag="level"):
 
 
 class ClusterId(_Record, frozen=True, tag="cluster"):
-    """The cluster's permanent id, chosen at its first election.
-
-    term_starts: the first entries of the last terms. Only snapshots have it: in a log, each entry has its term.
-    """
+    """The cluster's permanent id, chosen at its first election."""
 
     cluster_id: str
     term_starts: tuple[TermStart, ...] = ()
+    """The first entries of the last terms. Only snapshots have them: in a log, each entry has its term."""
 
 
 class RegisterBroker(_Record, frozen=True, tag="register_broker"):
-    """A new incarnation of a broker, or the same one with changed properties.
-
-    broker_epoch: the log offset of this incarnation's first registration. directory_id: identifies the data directory;
-    if it differs from before, the broker has lost the records that it had acknowledged. directory_starts: how often a
-    node has started on that directory, 0 if unknown; if it has not grown, the directory is an older copy. version: the
-    broker's release of Ottla, empty if unknown. host: its `broker.host`; empty below HOSTS_LEVEL.
-    """
+    """A new incarnation of a broker, or the same one with changed properties."""
 
     node_id: int
     broker_epoch: int
+    """The log offset of this incarnation's first registration."""
     incarnation: UUID
     listeners: dict[str, BrokerEndpoint]
     rack: str = ""
     fenced: bool = True
     shutdown_offset: int = -1
     directory_id: UUID = NIL_ID
+    """Identifies the data directory. If it has changed, the broker has lost the records that it had acknowledged."""
     min_metadata_level: int = 1
     max_metadata_level: int = 1
     directory_starts: int = 0
+    """How often a node has started on that directory, 0 if unknown. If it has not grown, this is an older copy."""
     version: str = ""
+    """The broker's release of Ottla, empty if unknown."""
     host: str = ""
+    """Its `broker.host`; empty below HOSTS_LEVEL."""
 
 
 class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):
@@ -139,15 +135,13 @@ class UnregisterBroker(_Record, frozen=True, tag="unregister_broker"):
 
 
 class BrokerChange(_Record, frozen=True, tag="broker_change"):
-    """A broker was fenced or unfenced, or began its controlled shutdown. None: unchanged.
-
-    shutdown_offset: the metadata offset at which the shutdown began.
-    """
+    """A broker was fenced or unfenced, or began its controlled shutdown. None: unchanged."""
 
     node_id: int
     broker_epoch: int
     fenced: bool | None = None
     shutdown_offset: int | None = None
+    """The metadata offset that all brokers must apply before this one may stop."""
 
 
 class Topic(_Record, frozen=True, tag="topic"):
@@ -164,26 +158,27 @@ class RemoveTopic(_Record, frozen=True, tag="remove_topic"):
 
 
 class PartitionRecord(_Record, frozen=True, tag="partition"):
-    """A partition's whole state.
-
-    elr: replicas outside the ISR that have everything below the high watermark (KIP-966). last_known_elr: the replicas
-    to prefer in an unclean election, best first: those that once were in the ELR but may have lost some data; or, if
-    these have lost all of it, other replicas. unclean_epoch: the leader epoch of the last unclean election or recovery
-    of the quorum, 0 if there was none; the leader may lack acknowledged records of earlier epochs.
-    """
+    """A partition's whole state."""
 
     topic_id: UUID
     partition: int
     replicas: tuple[int, ...]
     isr: tuple[int, ...]
     elr: tuple[int, ...] = ()
+    """The replicas outside the ISR that have everything below the high watermark (KIP-966)."""
     last_known_elr: tuple[int, ...] = ()
+    """The replicas to prefer in an unclean election, best first: those that once were in the ELR but may have lost some
+    data; or, if these have lost all of it, other replicas.
+    """
     leader: int = NO_LEADER
     leader_epoch: int = 0
     partition_epoch: int = 0
     adding: tuple[int, ...] = ()
     removing: tuple[int, ...] = ()
     unclean_epoch: int = 0
+    """The leader epoch of the last unclean election or recovery of the quorum, 0 if there was none. The leader may lack
+    acknowledged records of earlier epochs.
+    """
     elr_epochs: tuple[tuple[int, int], ...] = ()
     """The node id of each ELR member, and the broker epoch in which it left the ISR. A member with another epoch has
     restarted, and may have lost records without knowing. So does one without an entry: release 0.1.0 writes none.
@@ -191,14 +186,12 @@ class PartitionRecord(_Record, frozen=True, tag="partition"):
 
 
 class PartitionChange(_Record, frozen=True, tag="partition_change"):
-    """A change of a partition; None: unchanged. partition_epoch is always the previous one plus one.
-
-    unclean: the new leader may lack acknowledged records; the image counts these elections.
-    """
+    """A change of a partition. A field that is None stays unchanged."""
 
     topic_id: UUID
     partition: int
     partition_epoch: int
+    """Always the previous one plus one."""
     replicas: tuple[int, ...] | None = None
     isr: tuple[int, ...] | None = None
     elr: tuple[int, ...] | None = None
@@ -208,6 +201,7 @@ class PartitionChange(_Record, frozen=True, tag="partition_change"):
     adding: tuple[int, ...] | None = None
     removing: tuple[int, ...] | None = None
     unclean: bool = False
+    """Whether the new leader may lack acknowledged records. The image counts these elections."""
     unclean_epoch: int | None = None
     elr_epochs: tuple[tuple[int, int], ...] | None = None
 
@@ -230,7 +224,7 @@ class ProducerIds(_Record, frozen=True, tag="producer_ids"):
 
 
 class ClientQuota(_Record, frozen=True, tag="client_quota"):
-    """A quota was set, or removed with None. rate: in the unit of its key."""
+    """A quota was set to a rate in the unit of its key, or removed with None."""
 
     entity: QuotaEntity
     key: str
@@ -290,32 +284,30 @@ class RemoteLogRecord(_Record, frozen=True, tag="remote_log"):
 
 
 class LastRestorePoint(_Record, frozen=True, tag="restore_point"):
-    """A restore point was written to `url`. Level 3.
-
-    sources: the stores of other objects that it needs. incomplete: names its partitions that are missing or older.
-    complete_ms: the time of the newest restore point without such partitions, or else of the first one.
-    is_damaged: it may need an object that is lost. loss_reports: counts the cluster's reports of lost objects.
-    """
+    """A restore point was written to `url`. Level 3."""
 
     url: str = ""
     time_ms: int = 0
     sources: tuple[str, ...] = ()
+    """The stores of other objects that it needs."""
     sequence: int = 0
     incomplete: str = ""
+    """Names its partitions that are missing or older."""
     complete_ms: int = 0
+    """The time of the newest restore point without such partitions, or else of the first one."""
     is_damaged: bool = False
+    """Whether it may need an object that is lost."""
     loss_reports: int = 0
+    """Counts the cluster's reports of lost objects."""
 
 
 class RestoreState(_Record, frozen=True, tag="restore"):
-    """The cluster is restored from the restore point with this key. Level 3.
-
-    ends: topic, partition and end offset of each partition that is missing or older in it.
-    """
+    """The cluster is restored from the restore point with this key. Level 3."""
 
     key: str = ""
     completed_ms: int = 0
     ends: tuple[tuple[str, int, int], ...] = ()
+    """Topic, partition and end offset of each partition that is missing or older in the restore point."""
 
     @property
     def is_complete(self) -> bool:
@@ -380,9 +372,9 @@ def _explain(data: bytes | bytearray | memoryview, error: Exception) -> Unreadab
     for number, raw in enumerate(raws):
         try:
             _record_decoder.decode(raw)
-        except msgspec.MsgspecError as found:
+        except msgspec.MsgspecError as record_error:
             return UnreadableMetadataError(
-                f"record {number} of a metadata batch of level {level} cannot be read ({found}); this release "
+                f"record {number} of a metadata batch of level {level} cannot be read ({record_error}); this release "
                 f"supports the levels {MIN_METADATA_LEVEL} to {LATEST_METADATA_LEVEL}: run a release that supports "
                 f"level {level}"
             )

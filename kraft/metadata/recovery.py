@@ -32,7 +32,7 @@ def recovery_records(image: MetadataImage, survivor: int, *, next_offset: int) -
     for node_id, broker in sorted(image.brokers.items(), key=lambda item: item[0] in same_host):
         if node_id != survivor:
             brokers.fence(draft, FenceBroker(node_id=node_id, broker_epoch=broker.broker_epoch))
-            while brokers.settle_some(draft, node_id).more:
+            while brokers.update_partitions(draft, node_id).more:
                 pass
     # No election waits to compare the survivor's logs with those of the lost brokers.
     draft.change_all(

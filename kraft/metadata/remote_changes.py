@@ -21,7 +21,7 @@ from ottla.kraft.metadata.requests import (
 )
 
 LOSSES_MAX = 16
-"""Of one partition. Further ones are merged, and the leader lists them when there is room."""
+"""The maximum number of losses per partition. Further ones are merged; the leader lists them when there is room."""
 
 
 def alter_remote_logs(draft: Draft, request: AlterRemoteLogs) -> ControllerResult:

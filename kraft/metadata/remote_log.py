@@ -10,24 +10,23 @@ from ottla.kraft.metadata.topic_roles import rules_of
 
 
 class ManifestEntry(Struct, frozen=True, array_like=True):
-    """The offsets [base_offset, end_offset) of a chain of objects.
-
-    level: 0 for a chunk, which is the unit of a download. Otherwise the manifest of the object `name` has the details.
-    start_byte, end_byte: counted over the batches of the whole chain. append_ms: no record was appended later.
-    records_end: only markers and aborted records follow this offset.
-    position, stored_bytes, crc: of a chunk, after its object's manifest.
-    """
+    """The offsets [base_offset, end_offset) of a chain of objects."""
 
     name: str
     base_offset: int
     end_offset: int
     start_byte: int
+    """Like `end_byte`, it is counted over the batches of the whole chain."""
     end_byte: int
     max_timestamp: int
     append_ms: int
+    """No record was appended later."""
     records_end: int
+    """Only markers and aborted records follow this offset."""
     level: int = 0
+    """0 for a chunk, the unit of a download. Otherwise the manifest of the object `name` has the details."""
     position: int = 0
+    """Where a chunk begins after its object's manifest. `stored_bytes` and `crc` also describe a chunk."""
     stored_bytes: int = 0
     crc: int = 0
 
@@ -38,18 +37,17 @@ class ManifestEntry(Struct, frozen=True, array_like=True):
 
 
 class ObjectChain(Struct, frozen=True, array_like=True):
-    """Consecutive objects in one folder of a store, of which a partition uses the offsets [start_offset, end_offset).
-
-    first: no earlier chunk is needed any more. root: covers all its objects. A chain without a URL has no objects: an
-    operator has accepted the loss of its offsets.
-    """
+    """Consecutive objects in one folder of a store. A partition uses their offsets [start_offset, end_offset)."""
 
     url: str
+    """Empty if the chain has no objects, because an operator has accepted the loss of its offsets."""
     folder: str
     start_offset: int
     end_offset: int
     first: ManifestEntry
+    """No earlier chunk is needed any more."""
     root: ManifestEntry
+    """Covers all objects of the chain."""
     created_ms: int = 0
 
     @classmethod
@@ -87,11 +85,12 @@ class LossState(IntEnum):
 
 
 class Loss(Struct, frozen=True, array_like=True):
-    """The objects with the offsets [start_offset, end_offset) are missing or damaged. reason: names the first."""
+    """The objects with the offsets [start_offset, end_offset) are missing or damaged."""
 
     start_offset: int
     end_offset: int
     reason: str = ""
+    """Names the first of these objects."""
     state: LossState = LossState.SUSPECTED
 
     @property
@@ -120,7 +119,7 @@ class RemoteLog(Struct, frozen=True, kw_only=True, omit_defaults=True):
     version: int = 0
     """Grows when a leader replaces this, or an operator accepts a loss."""
     leader_epoch: int = 0
-    """Of the last leader that has made its log and the chains agree."""
+    """The epoch of the last leader that has made its log and the chains agree."""
     epochs: tuple[tuple[int, int], ...] = ()
     """The latest leader epochs of the uploaded part of the log, each with its first offset."""
     freed_offset: int = 0

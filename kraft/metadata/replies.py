@@ -29,41 +29,40 @@ class Done(_Reply, frozen=True, tag="done"):
 
 
 class BrokerRegistered(_Reply, frozen=True, tag="registered"):
-    """Reply to RegisterBrokerRequest.
-
-    broker_epoch: identifies this incarnation in every later request. The broker begins fenced: it sends heartbeats
-    until it has applied the metadata up to that offset.
-    """
+    """Reply to RegisterBrokerRequest."""
 
     broker_epoch: int
+    """Identifies this incarnation in every later request. The broker begins fenced: it sends heartbeats until it has
+    applied the metadata up to this offset.
+    """
     cluster_id: str
 
 
 class HeartbeatReply(_Reply, frozen=True, tag="heartbeat"):
-    """Reply to BrokerHeartbeat.
-
-    may_stop: its leaderships have moved and the other brokers know it; the process may end. median_ms, clocks_off_ms,
-    alone: as in broker_clocks.Comparison. full: brokers whose disks accept no records. stop_obstacle: what a broker
-    that asks to stop must wait for.
-    """
+    """Reply to BrokerHeartbeat."""
 
     fenced: bool
     caught_up: bool
     in_controlled_shutdown: bool = False
     may_stop: bool = False
+    """Whether its leaderships have moved and the other brokers know it, so that the process may end."""
     median_ms: int = -1
+    """This and the next two fields are those of `broker_clocks.Comparison`."""
     clocks_off_ms: Mapping[int, int] = {}
     alone: bool = False
     full: tuple[int, ...] = ()
+    """The brokers whose disks accept no records."""
     stop_obstacle: str = ""
+    """What a broker that asks to stop must wait for."""
     health: Health = HEALTHY
     """It includes `full`, which release 0.1.0 sends and reads instead."""
 
 
 class StopChecked(_Reply, frozen=True, tag="stop_checked"):
-    """Reply to CheckSafeToStop. obstacle: what the node would wait for; "" if it could stop."""
+    """Reply to CheckSafeToStop."""
 
     obstacle: str = ""
+    """What the node would wait for; empty if it could stop."""
 
 
 class CreatedTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -199,10 +198,11 @@ class MetadataLevelUpdated(_Reply, frozen=True, tag="metadata_level"):
 
 
 class LeadersRebalanced(_Reply, frozen=True, tag="rebalanced"):
-    """Reply to requests that move leaderships a few at a time. more: there are others to move."""
+    """Reply to requests that move leaderships a few at a time."""
 
     moved: int
     more: bool = False
+    """Whether there are others to move."""
 
 
 class LogsDiscarded(_Reply, frozen=True, tag="logs_discarded"):
@@ -212,10 +212,12 @@ class LogsDiscarded(_Reply, frozen=True, tag="logs_discarded"):
 
 
 class Restored(_Reply, frozen=True, tag="restored"):
-    """Reply to RestoreMetadata. notes: how the result differs from the source. more: send the request again."""
+    """Reply to RestoreMetadata."""
 
     notes: tuple[str, ...] = ()
+    """How the result differs from the source."""
     more: bool = False
+    """Whether the request must be sent again to restore the remaining topics."""
 
 
 Reply = (

@@ -37,26 +37,27 @@ class LostLog(Struct, frozen=True, array_like=True):
 
 
 class RegisterBrokerRequest(_Request, frozen=True, tag="register"):
-    """Registers a broker process. Reply: BrokerRegistered.
-
-    cluster_id: that of its data directory, empty for a new folder. incarnation: random for each start of the process.
-    directory_id: random for each data directory. clean_shutdown: whether the last process on this folder ended with
-    everything flushed. directory_starts: how often a node has started on this folder, 0 if unknown. version: its
-    release of Ottla. host: its `broker.host`.
-    """
+    """Registers a broker process. Reply: BrokerRegistered."""
 
     node_id: int
     cluster_id: str
+    """The cluster that its data directory belongs to; empty for a new directory."""
     incarnation: UUID
+    """Random for each start of the process."""
     listeners: Mapping[str, BrokerEndpoint]
     min_metadata_level: int
     max_metadata_level: int
     rack: str = ""
     directory_id: UUID = NIL_ID
+    """Random for each data directory."""
     clean_shutdown: bool = True
+    """Whether the last process on this directory ended with everything flushed."""
     directory_starts: int = 0
+    """How often a node has started on this directory, 0 if unknown."""
     version: str = ""
+    """Its release of Ottla."""
     host: str = ""
+    """Its `broker.host`."""
     lost_logs: tuple[LostLog, ...] = ()
     """The logs that were missing, unreadable or too short when this process started."""
 
@@ -70,20 +71,20 @@ class DiscardLogs(_Request, frozen=True, tag="discard_logs"):
 
 
 class BrokerHeartbeat(_Request, frozen=True, tag="heartbeat"):
-    """Renews a broker's lease. Reply: HeartbeatReply.
-
-    metadata_offset: the offset up to which it has applied the metadata. full: its disk accepts no records. wall_ms:
-    its wall clock, in ms since the epoch. asks_to_stop: it serves until a reply has no `stop_obstacle`.
-    """
+    """Renews a broker's lease. Reply: HeartbeatReply."""
 
     node_id: int
     broker_epoch: int
     metadata_offset: int
+    """The offset up to which it has applied the metadata."""
     wants_fence: bool = False
     wants_shutdown: bool = False
     full: bool = False
+    """Whether its disk accepts no records."""
     wall_ms: int = -1
+    """Its wall clock, in milliseconds since the epoch."""
     asks_to_stop: bool = False
+    """The broker continues to serve until a reply has no `stop_obstacle`."""
     measurements: Measurements = Measurements()
     is_intact: bool | None = None
     """None of its replicas waits for a repair. None: release 0.1.0 does not say."""
@@ -102,16 +103,14 @@ class UnregisterBrokerRequest(_Request, frozen=True, tag="unregister"):
 
 
 class NewTopic(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A topic to create.
-
-    partitions, replication_factor: -1 or 0 for the cluster's default. assignments: the replicas of partitions 0, 1,
-    ..., as an alternative to these numbers.
-    """
+    """A topic to create."""
 
     name: str
     partitions: int = -1
+    """Here and in `replication_factor`, -1 and 0 stand for the cluster's default."""
     replication_factor: int = -1
     assignments: tuple[tuple[int, ...], ...] = ()
+    """The replicas of each partition, as an alternative to these numbers."""
     configs: Mapping[str, str] = {}
 
 
@@ -129,13 +128,13 @@ class DeleteTopics(_Request, frozen=True, tag="delete_topics"):
 
 
 class CreatePartitions(_Request, frozen=True, tag="create_partitions"):
-    """Adds partitions to a topic. total_count: the resulting number. assignments: those of the new ones.
-    Reply: Done.
-    """
+    """Adds partitions to a topic. Reply: Done."""
 
     topic: str
     total_count: int
+    """The number of partitions afterwards."""
     assignments: tuple[tuple[int, ...], ...] = ()
+    """The replicas of the new partitions."""
     validate_only: bool = False
 
 
@@ -155,10 +154,11 @@ class AlterConfigs(_Request, frozen=True, tag="alter_configs"):
 
 
 class QuotaAlteration(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An atomic change of the quotas of one entity. ops: (key, rate); None removes the quota."""
+    """An atomic change of the quotas of one entity."""
 
     entity: QuotaEntity
     ops: tuple[tuple[str, float | None], ...] = ()
+    """Pairs of key and rate; None removes the quota."""
 
 
 class AlterClientQuotas(_Request, frozen=True, tag="alter_client_quotas"):
@@ -181,37 +181,34 @@ class DeleteAcls(_Request, frozen=True, tag="delete_acls"):
 
 
 class ScramChange(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Sets a user's credential for one mechanism, or deletes it with None. user: the name without `User:`."""
+    """Sets a user's credential for one mechanism, or deletes it with None."""
 
     user: str
+    """The name without `User:`."""
     mechanism: ScramMechanism
     credential: ScramCredential | None = None
 
 
 class AlterUserScramCredentials(_Request, frozen=True, tag="alter_scram_credentials"):
-    """Changes SCRAM credentials (KIP-554). Reply: ScramCredentialsAltered, with one entry per user.
-
-    only_first: change nothing, and reply without entries, if the cluster has ever had a credential. This creates the
-    first administrator, who must not come back after being deleted.
-    """
+    """Changes SCRAM credentials (KIP-554). Reply: ScramCredentialsAltered, with one entry per user."""
 
     changes: tuple[ScramChange, ...]
     only_first: bool = False
+    """Change nothing, and reply without entries, if the cluster has ever had a credential. This creates the first
+    administrator, who must not come back after being deleted.
+    """
 
 
 class IsrMember(Struct, frozen=True, array_like=True):
-    """A proposed ISR member, and its incarnation that the leader saw catch up (KIP-903). -1: the leader does not know
-    it, which is accepted for members that are in the ISR already.
-    """
+    """A proposed ISR member."""
 
     node_id: int
     broker_epoch: int = -1
+    """The incarnation that the leader saw catch up (KIP-903). -1 is accepted for a member that is in the ISR."""
 
 
 class IsrProposal(Struct, frozen=True, kw_only=True):
-    """The ISR that a leader proposes, and the epochs that it is based on. log_lost: the leader cannot read its log, and
-    requests another leader, if possible one of `isr`.
-    """
+    """The ISR that a leader proposes, and the epochs that it is based on."""
 
     topic_id: UUID
     partition: int
@@ -219,6 +216,7 @@ class IsrProposal(Struct, frozen=True, kw_only=True):
     partition_epoch: int
     isr: tuple[IsrMember, ...]
     log_lost: bool = False
+    """The leader cannot read its log, and requests another leader, if possible one of `isr`."""
 
 
 class AlterPartition(_Request, frozen=True, tag="alter_partition"):
@@ -230,25 +228,21 @@ class AlterPartition(_Request, frozen=True, tag="alter_partition"):
 
 
 class ElectLeaders(_Request, frozen=True, tag="elect_leaders"):
-    """Elects leaders now. Reply: LeadersElected.
-
-    unclean: False elects the preferred replica; True elects any live one where no eligible one is alive. partitions:
-    (topic name, number); empty means all, and the reply then has only those that need an election.
-    """
+    """Elects leaders now. Reply: LeadersElected."""
 
     unclean: bool = False
+    """False elects the preferred replica; True elects any live one where no eligible one is alive."""
     partitions: tuple[tuple[str, int], ...] = ()
+    """Topic names and numbers. Empty means all; the reply then has only those that need an election."""
 
 
 class Reassignment(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """New replicas for one partition.
-
-    replicas: the wanted ones, preferred leader first; empty cancels the present reassignment.
-    """
+    """New replicas for one partition."""
 
     topic: str
     partition: int
     replicas: tuple[int, ...] = ()
+    """The target replicas, preferred leader first. Empty cancels the present reassignment."""
 
 
 class AlterPartitionReassignments(_Request, frozen=True, tag="reassign"):
@@ -279,13 +273,12 @@ class ReadIndex(_Request, frozen=True, tag="read_index"):
 class FenceBroker(_Request, frozen=True, tag="fence"):
     """Fences a broker incarnation whose lease has expired or whose process was found dead. Reply: LeadersRebalanced,
     even if the broker was fenced already; if it has `more`, continue with SettleBroker.
-
-    in_use: topic id and number of the partitions that get another leader before all others.
     """
 
     node_id: int
     broker_epoch: int
     in_use: frozenset[tuple[UUID, int]] = frozenset()
+    """Topic id and number of the partitions that get another leader before all others."""
 
 
 class SettleBroker(_Request, frozen=True, tag="settle"):
@@ -295,12 +288,10 @@ class SettleBroker(_Request, frozen=True, tag="settle"):
 
 
 class RebalanceLeaders(_Request, frozen=True, tag="rebalance"):
-    """Returns leadership to preferred replicas, at most max_changes at a time. brokers: those that may get it.
-
-    Reply: LeadersRebalanced.
-    """
+    """Returns leadership to preferred replicas, at most `max_changes` at a time. Reply: LeadersRebalanced."""
 
     brokers: tuple[int, ...]
+    """The brokers that may get leaderships."""
     max_changes: int = 1000
 
 
@@ -313,9 +304,10 @@ class MoveLeadersOff(_Request, frozen=True, tag="spare"):
 
 
 class LogEnd(NamedTuple):
-    """The end of a replica's log; the greater one is more complete. epoch: the leader epoch of its last record."""
+    """The end of a replica's log; the greater one is more complete."""
 
     epoch: int
+    """The leader epoch of its last record."""
     offset: int
 
 
@@ -333,37 +325,32 @@ class ComparedLogs(Struct, frozen=True):
 
 
 class RecoverPartitions(_Request, frozen=True, tag="recover_partitions"):
-    """Elects the replicas with the most complete logs (KIP-966). Reply: LeadersElected, without skipped partitions.
-
-    broker_epochs: the incarnations that have reported their logs, by node id.
-    """
+    """Elects the replicas with the most complete logs (KIP-966). Reply: LeadersElected, without skipped partitions."""
 
     broker_epochs: Mapping[int, int]
+    """The incarnations that have reported their logs, by node id."""
     partitions: tuple[ComparedLogs, ...]
 
 
 class Bootstrap(_Request, frozen=True, tag="bootstrap"):
-    """Gives a new cluster its id and level. Reply: Done, also if the cluster had them already.
-
-    cluster_id: the wanted id; if empty, it is random.
-    """
+    """Gives a new cluster its id and level. Reply: Done, also if the cluster had them already."""
 
     cluster_id: str = ""
+    """If it is empty, the controller draws a random id."""
     metadata_level: int = LATEST_METADATA_LEVEL
 
 
 class RemoteLogChange(Struct, frozen=True, array_like=True, tag="change"):
-    """A leader raises a partition's start offset.
-
-    successor: replaces the rest, if it has the next version. known_losses: those of the log from which it was made.
-    """
+    """A leader raises a partition's start offset."""
 
     topic_id: UUID
     partition: int
     leader_epoch: int
     start_offset: int
     successor: RemoteLog | None = None
+    """Replaces the rest of the remote log, if it has the next version."""
     known_losses: tuple[Loss, ...] = ()
+    """The losses of the remote log from which the successor was made."""
 
 
 class LossReport(Struct, frozen=True, array_like=True, tag="report"):
@@ -395,20 +382,20 @@ class CommitRestorePoint(_Request, frozen=True, tag="commit_restore_point"):
 
 
 class RestoreMetadata(_Request, frozen=True, tag="restore"):
-    """Restores a cluster, or one `topic` as `new_name`. Reply: Restored.
-
-    key, saved: of the restore point. static: the broker settings of the node that has written it.
-    incomplete: the partitions that are missing or older in it.
-    """
+    """Restores a cluster, or one `topic` as `new_name`. Reply: Restored."""
 
     key: str
+    """The key of the restore point."""
     saved: MetadataImage
+    """The metadata in the restore point."""
     static: Mapping[str, str]
+    """The broker settings of the node that has written it."""
     now_ms: int
     topic: str = ""
     new_name: str = ""
     validate_only: bool = False
     incomplete: tuple[tuple[str, int], ...] = ()
+    """The partitions that are missing or older in it."""
 
 
 ControllerRequest = (

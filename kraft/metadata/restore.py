@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ottla.kraft.metadata import assignments
 from ottla.kraft.metadata import records as r
-from ottla.kraft.metadata.acls import Permission, ResourceKind, each_acl
+from ottla.kraft.metadata.acls import Permission, ResourceKind, iter_acls
 from ottla.kraft.metadata.config_definitions import THROTTLED_REPLICAS_KEYS, TOPIC_SYNONYMS
 from ottla.kraft.metadata.draft import ControllerResult, Draft
 from ottla.kraft.metadata.effective_config import config_layers, store_url, topic_resource, topic_value
@@ -120,7 +120,7 @@ def _settings(saved: MetadataImage, image: MetadataImage, hosts: int) -> Iterato
 
 
 def _access(saved: MetadataImage, image: MetadataImage) -> Iterator[r.Record]:
-    yield from (r.AccessControlEntry(acl=acl) for acl in each_acl(saved.acls))
+    yield from (r.AccessControlEntry(acl=acl) for acl in iter_acls(saved.acls))
     for user, credentials in saved.scram_credentials.items():
         if user not in image.scram_credentials:
             for mechanism, credential in credentials.items():
@@ -192,7 +192,7 @@ def _escaped_denials(image: MetadataImage, request: RestoreMetadata) -> Iterator
     """Warn of the rules, present or saved, that protect the records under their old name only."""
     denials = dict.fromkeys(
         str(acl)
-        for acl in (*each_acl(image.acls), *each_acl(request.saved.acls))
+        for acl in (*iter_acls(image.acls), *iter_acls(request.saved.acls))
         if request.topic
         and (acl.pattern.kind, acl.entry.permission) == (ResourceKind.TOPIC, Permission.DENY)
         and acl.pattern.applies_to(request.topic)

@@ -7,13 +7,12 @@ from ottla.kraft.metadata.draft import Draft
 
 
 class StopFacts(NamedTuple):
-    """What heartbeats tell the controller about a node's request to stop.
-
-    staying: the live brokers that have not asked to stop. heard: those with a heartbeat since the node first asked.
-    """
+    """What heartbeats tell the controller about a node's request to stop."""
 
     staying: Collection[int] = ()
+    """The live brokers that have not asked to stop."""
     heard: Collection[int] = ()
+    """The brokers that have sent a heartbeat since the node first asked."""
 
 
 NO_STOP_FACTS = StopFacts()
@@ -22,7 +21,7 @@ NO_STOP_FACTS = StopFacts()
 def stop_obstacle(draft: Draft, node_id: int, voters: Collection[int], heard: Collection[int] | None = None) -> str:
     """Return what a node must wait for before it stops; "" if it can stop now.
 
-    heard: only these brokers are counted on, because one that has just failed is not fenced yet. None: all.
+    If `heard` is given, only these brokers are counted on, because one that has just failed is not fenced yet.
 
     A quorum or a partition that is too small to ever spare the node is no obstacle, because waiting would not help.
 

@@ -38,8 +38,8 @@ def alter_credentials(draft: Draft, request: AlterUserScramCredentials, secrets:
     if request.only_first and draft.image.decoy_key:
         return draft.result(ScramCredentialsAltered(users=()))
     by_user: dict[str, list[ScramChange]] = {}
-    for each in request.changes:
-        by_user.setdefault(each.user, []).append(each)
+    for change in request.changes:
+        by_user.setdefault(change.user, []).append(change)
     users = []
     for user, changes in by_user.items():
         try:
@@ -47,8 +47,8 @@ def alter_credentials(draft: Draft, request: AlterUserScramCredentials, secrets:
         except MetadataError as error:
             users.append(AlteredUser(user=user, refusal=Refusal.of(error)))
             continue
-        for each in changes:
-            _change(draft, each)
+        for change in changes:
+            _change(draft, change)
         users.append(AlteredUser(user=user))
     if draft.records and not draft.image.decoy_key:
         draft.emit(DecoyKey(key=secrets.randbytes(DECOY_KEY_BYTES)))
@@ -65,15 +65,15 @@ def _change(draft: Draft, change: ScramChange) -> None:
 def _check_user(draft: Draft, user: str, changes: Sequence[ScramChange]) -> None:
     if not 0 < len(user) <= USER_NAME_MAX:
         raise UnacceptableCredentialError(f"a user name needs 1 to {USER_NAME_MAX} characters, this has {len(user)}")
-    deletes = {each.credential is None for each in changes}
-    if len(deletes) > 1 or len({each.mechanism for each in changes}) < len(changes):
+    deletes = {change.credential is None for change in changes}
+    if len(deletes) > 1 or len({change.mechanism for change in changes}) < len(changes):
         raise DuplicateResourceError(f"the request changes the credentials of {user!r} twice: send two requests")
     known = draft.image.scram_credentials
-    for each in changes:
-        if each.credential is not None:
-            _check_credential(user, each.credential)
-        elif each.mechanism not in known.get(user, {}):
-            raise ResourceNotFoundError(f"user {user!r} has no credential for {each.mechanism.sasl_name}")
+    for change in changes:
+        if change.credential is not None:
+            _check_credential(user, change.credential)
+        elif change.mechanism not in known.get(user, {}):
+            raise ResourceNotFoundError(f"user {user!r} has no credential for {change.mechanism.sasl_name}")
     if user not in known and len(known) + len(draft.delta.changed_users) >= USERS_MAX:
         raise PolicyViolationError(f"the cluster has {USERS_MAX} users, the maximum: delete some before {user!r}")
 

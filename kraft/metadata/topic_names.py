@@ -40,7 +40,7 @@ def check_new_name(name: str) -> None:
     """Check the name of a new topic. Raises InvalidTopicNameError, and InvalidRequestError for METADATA_TOPIC."""
     check_topic_name(name)
     # The controller would refuse the internal topic later.
-    check_collision(name, {each: each for each in RESERVED_TOPICS})
+    check_collision(name, {reserved: reserved for reserved in RESERVED_TOPICS})
     if name == METADATA_TOPIC:
         raise InvalidRequestError(f"topic name {name!r} is reserved for the cluster's metadata log: choose another")
 
@@ -67,12 +67,12 @@ def collision_keys(names: Iterable[str]) -> dict[str, str]:
     return {collision_key(name): name for name in names}
 
 
-def check_collision(name: str, taken: Mapping[str, str]) -> None:
+def check_collision(name: str, existing: Mapping[str, str]) -> None:
     """Raise InvalidTopicNameError if `name` differs from an existing one only in '.' and '_'.
 
     A group's own topics are exempt, because nobody can choose other names for them.
     """
-    other = taken.get(collision_key(name), name)
+    other = existing.get(collision_key(name), name)
     if other != name and not name.endswith(SUFFIXES):
         raise InvalidTopicNameError(
             f"topic name {name!r} collides with the topic {other!r}: they differ only in '.' and '_'"

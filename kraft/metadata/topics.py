@@ -29,16 +29,16 @@ from ottla.kraft.metadata.topic_roles import check_deletable, check_extendable
 
 def create_topics(draft: Draft, request: CreateTopics, voters: Collection[int]) -> ControllerResult:
     """Create topics; each one succeeds or fails by itself. With validate_only nothing is created."""
-    taken = collision_keys(draft.delta.topic_names())
+    existing = collision_keys(draft.delta.topic_names())
     created = []
     for new in request.topics:
         try:
             check_new_name(new.name)
             if draft.delta.topic_id(new.name) is not None:
                 raise TopicExistsError(f"topic {new.name!r} already exists")
-            check_collision(new.name, taken)
+            check_collision(new.name, existing)
             created.append(_create(draft, new, voters))
-            taken.update(collision_keys([new.name]))
+            existing.update(collision_keys([new.name]))
         except MetadataError as error:
             created.append(CreatedTopic(name=new.name, refusal=Refusal.of(error)))
     reply = TopicsCreated(topics=tuple(created))
@@ -62,9 +62,9 @@ def _create(draft: Draft, new: NewTopic, voters: Collection[int]) -> CreatedTopi
 
 def _replicas(draft: Draft, new: NewTopic, voters: Collection[int]) -> list[tuple[int, ...]]:
     if new.assignments:
-        _check_by_hand(new)
+        _check_counts_match_assignments(new)
         return assignments.check_manual(draft, new.name, new.assignments, len(new.assignments[0]))
-    _check_not_below(new)
+    _check_counts(new)
     config_layers = draft.config_layers()
     partitions, factor = new.partitions, new.replication_factor
     if partitions <= 0:
@@ -78,7 +78,7 @@ def _replicas(draft: Draft, new: NewTopic, voters: Collection[int]) -> list[tupl
     return assignments.place_replicas(draft, new.name, partitions, factor)
 
 
-def _check_not_below(new: NewTopic) -> None:
+def _check_counts(new: NewTopic) -> None:
     if new.partitions < -1:
         raise InvalidPartitionsError(
             f"topic {new.name!r} cannot have {new.partitions} partitions: it needs at least one"
@@ -89,7 +89,7 @@ def _check_not_below(new: NewTopic) -> None:
         )
 
 
-def _check_by_hand(new: NewTopic) -> None:
+def _check_counts_match_assignments(new: NewTopic) -> None:
     if new.partitions not in (-1, 0, len(new.assignments)):
         raise InvalidRequestError(
             f"topic {new.name!r} requests {new.partitions} partitions and gives {len(new.assignments)} assignments: "

@@ -31,6 +31,7 @@ class Core:
         snapshot_index = restored.snapshot.index if restored.snapshot else 0
         self.commit_index = min(max(snapshot_index, restored.commit_index), self.log.last_index)
         self.handed_index = snapshot_index
+        """The last entry that a Ready has passed to the state machine."""
         self.applied_index = snapshot_index
         self.durability = Durability(restored.hard_state, self.log.last_index)
         # (index, membership from this entry on). The first one is that of the last applied entry, the last one is in
@@ -55,7 +56,7 @@ class Core:
         # The leader's process was reported gone: its lease no longer holds.
         self.leader_reported_dead = False
         # Elections are retried quickly until this time, because the leader was reported dead.
-        self.hurry_until_ms = now_ms
+        self.fast_retry_until_ms = now_ms
         self.election_deadline_ms = self._first_election_ms(now_ms)
         self.votes: dict[int, bool] = {}
         self.campaign_is_transfer = False
@@ -79,7 +80,9 @@ class Core:
 
         self.restore: SnapshotMeta | None = None
         self.early: list[AnyMessage] = []
+        """Messages that may be sent at once: `Ready.send`."""
         self.late: list[AnyMessage] = []
+        """Messages that must wait until the state is durable: `Ready.send_after_persist`."""
         self.chunks_to_send: list[ChunkToSend] = []
         self.chunks_received: list[ChunkReceived] = []
         self.facts: list[Fact] = []
@@ -90,7 +93,7 @@ class Core:
         return self.node_id in self.voters
 
     @property
-    def may_stand(self) -> bool:
+    def may_campaign(self) -> bool:
         """Whether this node may start an election. A node that is being removed may do so until it knows that its
         removal is committed, because the other nodes may need its log to commit it (Raft thesis, 4.2.2).
         """
@@ -103,15 +106,15 @@ class Core:
         return durable.term == self.term and durable.vote == self.vote
 
     def directory_ids_to(self, node_id: int) -> DirectoryIds:
-        """Return the folder ids for a request to a member, or to one that is being removed."""
+        """Return the directory ids for a request to a member, or to one that is being removed."""
         member = self.membership.find(node_id) or self.membership_at(self.commit_index).find(node_id)
         return DirectoryIds(self.config.directory_id, member.directory_id if member is not None else b"")
 
-    def directory_ids_back(self, question: RaftMessage) -> DirectoryIds:
-        """Return the folder ids for a response. Its target is the folder that the request came from, even if the
-        membership has another one.
+    def directory_ids_back(self, request: RaftMessage) -> DirectoryIds:
+        """Return the directory ids for a response. Its target is the directory that the request came from, even if
+        the membership has another one.
         """
-        return DirectoryIds(self.config.directory_id, question.directory_ids.source)
+        return DirectoryIds(self.config.directory_id, request.directory_ids.source)
 
     def set_term(self, term: int) -> None:
         """Enter a newer term, in which this node has not voted yet."""
@@ -156,7 +159,7 @@ class Core:
         self.durability.truncated(index)
         while self.memberships[-1][0] >= index and len(self.memberships) > 1:
             self.memberships.pop()
-            self._members_are(*self.memberships[-1])
+            self._set_membership(*self.memberships[-1])
 
     def append(self, entry: Entry) -> None:
         """Append one entry to the log. A new membership takes effect at once (Raft paper, 6)."""
@@ -171,7 +174,7 @@ class Core:
         self.membership = self.memberships[-1][1]
         self.voters = self.membership.voters
 
-    def _members_are(self, index: int, membership: Membership) -> None:
+    def _set_membership(self, index: int, membership: Membership) -> None:
         self.membership = membership
         self.voters = membership.voters
         self.facts.append(MembershipFact(index, membership, committed=index <= self.commit_index))
@@ -183,7 +186,7 @@ class Core:
         self.log.reset(snapshot.index, snapshot.term)
         self.commit_index = snapshot.index
         self.memberships = [(snapshot.index, snapshot.membership)]
-        self._members_are(*self.memberships[0])
+        self._set_membership(*self.memberships[0])
 
     def membership_at(self, index: int) -> Membership:
         """Return the membership as of the entry `index`, which must not be before the last applied one."""

@@ -36,7 +36,7 @@ def tick(core: Core, now_ms: int) -> None:
     """Start an election if the election timeout has passed, or another one if there were not enough votes in time."""
     if core.role is Role.LEADER or now_ms < core.election_deadline_ms:
         return
-    if _may_have_missed_it(core, now_ms):
+    if _may_have_missed_heartbeats(core, now_ms):
         core.election_deadline_ms = now_ms + election_timeout.GRACE_MS
         return
     if not core.hard_state_is_durable:
@@ -44,13 +44,13 @@ def tick(core: Core, now_ms: int) -> None:
         core.election_deadline_ms = now_ms + election_timeout.election_timeout_ms(core)
         return
     cause = _cause(core)
-    if not core.may_stand:
+    if not core.may_campaign:
         roles.become_follower(core, core.term, None, now_ms, cause)
         return
     start_pre_vote(core, now_ms, cause)
 
 
-def _may_have_missed_it(core: Core, now_ms: int) -> bool:
+def _may_have_missed_heartbeats(core: Core, now_ms: int) -> bool:
     """Return whether this process was held up and may have missed the leader's heartbeats."""
     return (
         core.role is Role.FOLLOWER
@@ -106,7 +106,7 @@ def start_election(core: Core, now_ms: int, cause: str, *, transfer: bool) -> No
 
 def hard_state_saved(core: Core, now_ms: int) -> None:
     """Count a candidate's own vote once it is durable. The election timeout begins when a vote can be sent."""
-    if core.vote is not None and core.role is not Role.LEADER and now_ms >= core.hurry_until_ms:
+    if core.vote is not None and core.role is not Role.LEADER and now_ms >= core.fast_retry_until_ms:
         core.election_deadline_ms = max(core.election_deadline_ms, now_ms + core.config.election_timeout_ms)
     if core.role is Role.CANDIDATE and core.hard_state_is_durable and not core.votes.get(core.node_id):
         core.votes[core.node_id] = True
@@ -219,7 +219,7 @@ def on_timeout_now(core: Core, message: TimeoutNow, now_ms: int) -> None:
     """Start an election without a pre-vote, because the leader transfers leadership to this node (Raft
     thesis, 3.10).
     """
-    if core.role is Role.FOLLOWER and core.leader_id == message.source and core.may_stand:
+    if core.role is Role.FOLLOWER and core.leader_id == message.source and core.may_campaign:
         start_election(core, now_ms, f"node {message.source} transfers leadership", transfer=True)
 
 
@@ -229,7 +229,7 @@ def peer_unreachable(core: Core, node_id: int, now_ms: int) -> None:
     """
     if core.role is not Role.FOLLOWER or core.leader_id != node_id:
         return
-    if not core.may_stand:
+    if not core.may_campaign:
         roles.become_follower(core, core.term, None, now_ms, f"node {node_id}, the leader, is reported dead")
         return
     config = core.config
@@ -237,4 +237,4 @@ def peer_unreachable(core: Core, node_id: int, now_ms: int) -> None:
     core.election_deadline_ms = min(core.election_deadline_ms, now_ms + jitter)
     if not core.leader_reported_dead:
         core.leader_reported_dead = True
-        core.hurry_until_ms = now_ms + config.election_timeout_ms
+        core.fast_retry_until_ms = now_ms + config.election_timeout_ms

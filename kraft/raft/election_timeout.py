@@ -12,13 +12,13 @@ HELD_UP_MS = 50
 # The deadline is then extended by this time, in which the process reads its sockets.
 GRACE_MS = 100
 # With each heartbeat, the remembered delay decreases by 1/16.
-FORGOTTEN = 16
+DELAY_DECAY_DIVISOR = 16
 
 
 def leader_heard(core: Core, now_ms: int) -> None:
     """Update the observed delay after a heartbeat."""
     delay_ms = now_ms - core.leader_contact_ms - core.config.heartbeat_interval_ms
-    core.delay_ms = max(delay_ms, core.delay_ms - core.delay_ms // FORGOTTEN - 1, 0)
+    core.delay_ms = max(delay_ms, core.delay_ms - core.delay_ms // DELAY_DECAY_DIVISOR - 1, 0)
 
 
 def min_election_timeout_ms(core: Core) -> int:
@@ -41,9 +41,9 @@ def shortest_election_timeout_ms(core: Core) -> int:
     """Return the shortest timeout that the voters have reported; for those that have not reported one, the base timeout
     counts.
     """
-    least = core.config.election_timeout_ms
+    base_ms = core.config.election_timeout_ms
     reported = [core.progress[voter].min_election_timeout_ms for voter in core.voters if voter != core.node_id]
-    return max(min(reported, default=least), least)
+    return max(min(reported, default=base_ms), base_ms)
 
 
 def was_held_up(core: Core, deadline_ms: int, now_ms: int) -> bool:

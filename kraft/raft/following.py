@@ -13,17 +13,17 @@ def heard_from_leader(core: Core, message: AppendEntries | InstallSnapshot, now_
     if core.leader_id == message.source:
         election_timeout.leader_heard(core, now_ms)
     core.leader_contact_ms = now_ms
-    core.hurry_until_ms = now_ms
+    core.fast_retry_until_ms = now_ms
     roles.become_follower(core, message.term, message.source, now_ms, f"node {message.source} leads")
 
 
 def on_append_entries(core: Core, message: AppendEntries, now_ms: int) -> None:
     """Append the leader's entries if they fit the local log."""
     heard_from_leader(core, message, now_ms)
-    if not _fits(core, message.previous_index, message.previous_term):
+    if not _log_matches(core, message.previous_index, message.previous_term):
         _refuse(core, message)
         return
-    _take_over(core, message)
+    _append_new_entries(core, message)
     matched = message.previous_index + len(message.entries)
     core.commit_to(max(core.commit_index, min(message.commit_index, matched)))
     if message.entries:
@@ -36,12 +36,12 @@ def on_append_entries(core: Core, message: AppendEntries, now_ms: int) -> None:
     outbox.append(_success(core, message, durable))
 
 
-def _fits(core: Core, previous_index: int, previous_term: int) -> bool:
+def _log_matches(core: Core, previous_index: int, previous_term: int) -> bool:
     # Every later leader's log has all entries committed here (leader completeness, Raft paper, 5.4.3).
     return previous_index <= core.commit_index or core.log.matches(previous_index, previous_term)
 
 
-def _take_over(core: Core, message: AppendEntries) -> None:
+def _append_new_entries(core: Core, message: AppendEntries) -> None:
     for position, entry in enumerate(message.entries):
         if entry.index <= core.log.base_index:
             continue
@@ -69,7 +69,7 @@ def _success(core: Core, message: AppendEntries, index: int) -> AppendEntriesRes
 
 
 def _refuse(core: Core, message: AppendEntries) -> None:
-    hint = core.log.last_not_above(message.previous_index, message.previous_term)
+    hint = core.log.find_conflict_by_term(message.previous_index, message.previous_term)
     core.late.append(
         AppendEntriesResponse(
             core.node_id,

@@ -67,15 +67,15 @@ class RaftLog:
             return ()
         start = first - self.base_index - 1
         assert start >= 0, f"entry {first} is no longer in memory; the log begins after {self.base_index}"
-        found = self._entries[start : last - self.base_index]
+        entries = self._entries[start : last - self.base_index]
         size = 0
-        for count, entry in enumerate(found):
+        for count, entry in enumerate(entries):
             size += entry.size_bytes
             if size > max_bytes and count > 0:
-                return tuple(found[:count])
-        return tuple(found)
+                return tuple(entries[:count])
+        return tuple(entries)
 
-    def last_not_above(self, index: int, term: int) -> int:
+    def find_conflict_by_term(self, index: int, term: int) -> int:
         """Return the last index <= `index` whose term is <= `term`: the last position at which two logs may agree.
 
         Terms before the base are unknown, so the base is the lowest result.

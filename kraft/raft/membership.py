@@ -23,15 +23,13 @@ class Member(Struct, frozen=True, array_like=True):
 
 
 class Membership(Struct, frozen=True, array_like=True):
-    """All members, in the order of their ids.
-
-    `kept_out` are the nodes that an operator has removed: they do not become voters automatically. `recoveries`
-    counts how often a survivor continued without a majority (`kraft.recovery`).
-    """
+    """All members, in the order of their ids."""
 
     members: tuple[Member, ...]
     kept_out: tuple[int, ...] = ()
+    """The nodes that an operator has removed. They do not become voters automatically."""
     recoveries: int = 0
+    """How often a survivor has continued without a majority (`kraft.recovery`)."""
 
     @property
     def voters(self) -> frozenset[int]:
@@ -83,7 +81,7 @@ class ChangeKind(Enum):
     REMOVE = "remove"
     # Record a member's new address.
     UPDATE = "update"
-    # Remove a member that has lost its folder: it may come back with another one, and vote again.
+    # Remove a member that has lost its directory: it may come back with another one, and vote again.
     REMOVE_LOST = "remove lost"
 
 
@@ -98,14 +96,14 @@ class MembershipChange(Struct, frozen=True):
     def applied_to(self, membership: Membership) -> Membership:
         """Return the membership after this step. Raises MembershipChangeError if the step is invalid."""
         member = membership.find(self.node_id)
-        others = [each for each in membership.members if each.node_id != self.node_id]
+        others = [other for other in membership.members if other.node_id != self.node_id]
         kept_out = set(membership.kept_out)
         if self.kind is ChangeKind.ADD_LEARNER:
-            others.append(self._newcomer(member))
+            others.append(self._new_learner(member))
             return _next_membership(membership, others, kept_out)
         if member is None:
             raise MembershipChangeError(
-                f"node {self.node_id} is not a member; members are {[each.node_id for each in membership.members]}"
+                f"node {self.node_id} is not a member; members are {[other.node_id for other in membership.members]}"
             )
         match self.kind:
             case ChangeKind.REMOVE:
@@ -119,7 +117,7 @@ class MembershipChange(Struct, frozen=True):
                 others.append(msgspec.structs.replace(member, address=self.address))
         return _next_membership(membership, others, kept_out)
 
-    def _newcomer(self, member: Member | None) -> Member:
+    def _new_learner(self, member: Member | None) -> Member:
         if member is not None:
             raise MembershipChangeError(f"node {self.node_id} is a member already")
         if not self.address:

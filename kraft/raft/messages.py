@@ -61,7 +61,7 @@ class SnapshotMeta(Struct, frozen=True, array_like=True):
 
 
 class DirectoryIds(Struct, frozen=True, array_like=True):
-    """The data directorys of sender and target (KIP-853). An empty id is unknown and matches any folder."""
+    """The data directories of sender and target (KIP-853). An empty id is unknown and matches any directory."""
 
     source: bytes = b""
     target: bytes = b""
@@ -97,13 +97,12 @@ class PreVoteResponse(RaftMessage, frozen=True, array_like=True, tag=2):
 
 
 class RequestVote(RaftMessage, frozen=True, array_like=True, tag=3):
-    """Requests a vote. `transfer`: the leader itself has initiated the election, so its lease does not
-    prevent the vote.
-    """
+    """Requests a vote (Raft paper, 5.2)."""
 
     last_index: int
     last_term: int
     transfer: bool = False
+    """Whether the leader itself has initiated the election, so that its lease does not prevent the vote."""
 
 
 class RequestVoteResponse(RaftMessage, frozen=True, array_like=True, tag=4):
@@ -127,21 +126,21 @@ class AppendEntries(RaftMessage, frozen=True, array_like=True, tag=5):
 
 
 class AppendEntriesResponse(RaftMessage, frozen=True, array_like=True, tag=6):
-    """A follower's response to entries or a heartbeat.
-
-    `index` is the last durable entry known to match if `success`, else the previous_index that did not match. In a
-    refusal, the hint is the follower's last entry that may match (index and term; it lets the leader skip whole
-    terms, Raft paper, 5.3). `last_index` is the end of the follower's log. `min_election_timeout_ms`: the follower
-    starts no election for this long.
-    """
+    """A follower's response to entries or a heartbeat."""
 
     success: bool
     index: int
+    """With `success`, the last durable entry known to match; else the `previous_index` that did not match."""
     round: int
     hint_index: int = 0
+    """In a refusal, the follower's last entry that may match. With `hint_term`, it lets the leader skip whole terms
+    (Raft paper, 5.3).
+    """
     hint_term: int = 0
     last_index: int = 0
+    """The end of the follower's log."""
     min_election_timeout_ms: int = 0
+    """The follower starts no election for this long."""
 
 
 class InstallSnapshot(RaftMessage, frozen=True, array_like=True, tag=7):
@@ -164,7 +163,7 @@ class TimeoutNow(RaftMessage, frozen=True, array_like=True, tag=9):
     """Tells the target to start an election at once: leadership is transferred to it (Raft thesis, 3.10)."""
 
 
-Answer = PreVoteResponse | RequestVoteResponse | AppendEntriesResponse | InstallSnapshotResponse
+Response = PreVoteResponse | RequestVoteResponse | AppendEntriesResponse | InstallSnapshotResponse
 """Messages that count towards a majority or a follower's progress."""
 
 AnyMessage = (

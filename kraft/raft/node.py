@@ -13,7 +13,6 @@ from ottla.kraft.raft.config import RaftConfig
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.membership import Membership, MembershipChange
 from ottla.kraft.raft.messages import (
-    Answer,
     AnyMessage,
     AppendEntries,
     AppendEntriesResponse,
@@ -25,6 +24,7 @@ from ottla.kraft.raft.messages import (
     PreVoteResponse,
     RequestVote,
     RequestVoteResponse,
+    Response,
     SnapshotMeta,
     TimeoutNow,
 )
@@ -153,10 +153,10 @@ class RaftNode:
     # Events.
 
     def step(self, message: AnyMessage, now_ms: int) -> None:
-        """Process a message. Messages for another node, or for another folder of this node, are dropped."""
+        """Process a message. Messages for another node, or for another directory of this node, are dropped."""
         core = self._core
-        self._time_is(now_ms)
-        if message.target != core.node_id or not _folders_match(core, message):
+        self._advance_clock(now_ms)
+        if message.target != core.node_id or not _directories_match(core, message):
             return
         if message.term > core.term and not _enter_term_of(core, message, now_ms):
             return
@@ -167,7 +167,7 @@ class RaftNode:
     def tick(self, now_ms: int) -> None:
         """Advance the time."""
         core = self._core
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         if core.role is Role.LEADER:
             transfer.tick(core, now_ms)
             replication.tick(core, now_ms)
@@ -178,7 +178,7 @@ class RaftNode:
         """Note that a peer's process may be gone (its connections are refused). This is a hint: a wrong one does no
         harm.
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         progress = self._core.progress.get(node_id)
         if progress is not None:
             progress.lost_connection()
@@ -191,7 +191,7 @@ class RaftNode:
 
         Call this only on a node with an empty log and no membership, and on only one node of a new cluster.
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         election.create_cluster(self._core, address, now_ms)
 
     def propose(self, commands: Sequence[bytes], now_ms: int) -> tuple[int, int]:
@@ -201,7 +201,7 @@ class RaftNode:
 
         Raises NotLeaderError, ProposalRefusedError (try again), ProposalTooLargeError.
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         return replication.propose(self._core, EntryKind.COMMAND, list(commands))
 
     def propose_membership(self, change: MembershipChange, now_ms: int) -> tuple[int, int]:
@@ -209,7 +209,7 @@ class RaftNode:
 
         Raises NotLeaderError, ProposalRefusedError, MembershipBusyError (try again), MembershipChangeError.
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         return reconfiguration.propose_membership(self._core, change, now_ms)
 
     def transfer_leadership(self, target: int, now_ms: int) -> None:
@@ -217,7 +217,7 @@ class RaftNode:
 
         Raises NotLeaderError, MembershipChangeError (not a voter), ProposalRefusedError (another transfer).
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         transfer.transfer_leadership(self._core, target, now_ms)
 
     def request_read(self, now_ms: int) -> int:
@@ -225,7 +225,7 @@ class RaftNode:
 
         Raises NotLeaderError, ProposalRefusedError.
         """
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         replication.require_leader(self._core)
         return self._core.reads.request()
 
@@ -235,7 +235,7 @@ class RaftNode:
         """Return everything that is new since the last call."""
         core = self._core
         if core.role is Role.LEADER:
-            replication.pump(core, core.now_ms)
+            replication.send_pending(core, core.now_ms)
         restore, core.restore = core.restore, None
         if restore is not None:
             core.handed_index = restore.index
@@ -269,7 +269,7 @@ class RaftNode:
     def persisted(self, sequence: int, now_ms: int) -> None:
         """Note that all Persists up to this one are durable."""
         core = self._core
-        self._time_is(now_ms)
+        self._advance_clock(now_ms)
         was_durable = core.hard_state_is_durable
         snapshot = core.durability.persisted(sequence)
         # After two snapshots in a row, only the last one still exists and can be restored.
@@ -295,18 +295,19 @@ class RaftNode:
         """Compact the log after a snapshot of this node is durable, except for the trailing entries."""
         snapshots.compact(self._core, snapshot)
 
-    def _time_is(self, now_ms: int) -> None:
+    def _advance_clock(self, now_ms: int) -> None:
         assert now_ms >= self._core.now_ms, f"time went back from {self._core.now_ms} to {now_ms}"
         self._core.now_ms = now_ms
 
 
-def _folders_match(core: Core, message: AnyMessage) -> bool:
-    """Return whether the message is for this folder. A response, which counts towards majorities, must also come from
-    the folder that is recorded for its sender.
+def _directories_match(core: Core, message: AnyMessage) -> bool:
+    """Return whether the message is for this node's directory (KIP-853).
+
+    A response counts towards majorities, so it must also come from the directory that is recorded for its sender.
     """
     if message.directory_ids.target and core.config.directory_id not in (b"", message.directory_ids.target):
         return False
-    if not isinstance(message, Answer):
+    if not isinstance(message, Response):
         return True
     member = core.membership.find(message.source)
     return (

@@ -51,7 +51,7 @@ class Reads:
         return True
 
     def confirm(self, rounds: Iterable[int]) -> None:
-        """Complete the reads whose round was answered by a majority. rounds: the last round of each voter."""
+        """Complete the reads whose round a majority has answered, given the last round of each voter."""
         if not self._waiting:
             return
         confirmed = majority_value(rounds)

@@ -25,13 +25,13 @@ def propose(core: Core, kind: EntryKind, data: list[bytes]) -> tuple[int, int]:
         raise ProposalRefusedError(
             f"node {core.node_id} is transferring leadership to node {core.transfer_target}; try again"
         )
-    for each in data:
-        if len(each) > core.config.max_entry_bytes:
+    for command in data:
+        if len(command) > core.config.max_entry_bytes:
             raise ProposalTooLargeError(
-                f"a command of {len(each)} bytes exceeds the limit of {core.config.max_entry_bytes}"
+                f"a command of {len(command)} bytes exceeds the limit of {core.config.max_entry_bytes}"
             )
     first = core.log.last_index + 1
-    entries = [Entry(first + place, core.term, kind, each) for place, each in enumerate(data)]
+    entries = [Entry(first + position, core.term, kind, command) for position, command in enumerate(data)]
     size = sum(entry.size_bytes for entry in entries)
     if core.uncommitted_bytes and core.uncommitted_bytes + size > core.config.max_uncommitted_bytes:
         raise ProposalRefusedError(
@@ -56,7 +56,7 @@ def tick(core: Core, now_ms: int) -> None:
 
 def _check_quorum(core: Core, now_ms: int) -> None:
     """Step down if no majority of the voters has answered for an election timeout (bug R6)."""
-    heard = majority_value(now_ms if voter == core.node_id else _contact(core, voter) for voter in core.voters)
+    heard = majority_value(now_ms if voter == core.node_id else _last_contact_ms(core, voter) for voter in core.voters)
     due_ms = core.quorum_deadline_ms
     core.quorum_deadline_ms = heard + election_timeout.shortest_election_timeout_ms(core)
     if now_ms < core.quorum_deadline_ms:
@@ -67,11 +67,11 @@ def _check_quorum(core: Core, now_ms: int) -> None:
         roles.become_follower(core, core.term, None, now_ms, "no majority of the voters has answered")
 
 
-def _contact(core: Core, voter: int) -> int:
+def _last_contact_ms(core: Core, voter: int) -> int:
     return core.progress[voter].last_contact_ms
 
 
-def pump(core: Core, now_ms: int) -> None:
+def send_pending(core: Core, now_ms: int) -> None:
     """Send to every follower what it may receive now."""
     if core.commit_index >= core.term_start_index and core.reads.begin_round(core.commit_index):
         for progress in core.progress.values():
@@ -103,11 +103,11 @@ def _send_append(core: Core, progress: Progress, previous_index: int, entries: t
             core.node_id,
             progress.node_id,
             core.term,
-            previous_index,
-            core.log.term_at(previous_index),
-            core.commit_index,
-            core.reads.round,
-            entries,
+            previous_index=previous_index,
+            previous_term=core.log.term_at(previous_index),
+            commit_index=core.commit_index,
+            round=core.reads.round,
+            entries=entries,
             directory_ids=core.directory_ids_to(progress.node_id),
         )
     )
@@ -124,10 +124,10 @@ def _send_heartbeat(core: Core, progress: Progress) -> None:
             core.node_id,
             progress.node_id,
             core.term,
-            0,
-            0,
-            0,
-            core.reads.round,
+            previous_index=0,
+            previous_term=0,
+            commit_index=0,
+            round=core.reads.round,
             directory_ids=core.directory_ids_to(progress.node_id),
         )
     )
@@ -148,13 +148,13 @@ def _send_chunk(core: Core, progress: Progress, now_ms: int) -> None:
     progress.chunk_sent_ms = now_ms
     core.chunks_to_send.append(
         ChunkToSend(
-            core.node_id,
-            progress.node_id,
-            core.term,
-            core.snapshot,
-            offset,
-            length,
-            core.directory_ids_to(progress.node_id),
+            source=core.node_id,
+            target=progress.node_id,
+            term=core.term,
+            snapshot=core.snapshot,
+            offset=offset,
+            length=length,
+            directory_ids=core.directory_ids_to(progress.node_id),
         )
     )
 
@@ -183,7 +183,7 @@ def _accepted(core: Core, progress: Progress, index: int, now_ms: int) -> None:
         progress.probe(progress.match_index + 1)
     if advanced:
         advance_commit(core, now_ms)
-        hand_over_when_ready(core, progress)
+        send_timeout_now_if_caught_up(core, progress)
 
 
 def _refused(core: Core, progress: Progress, message: AppendEntriesResponse) -> None:
@@ -194,7 +194,7 @@ def _refused(core: Core, progress: Progress, message: AppendEntriesResponse) -> 
         progress.match_index = 0
     elif _is_stale(progress, message.index):
         return
-    agreed = core.log.last_not_above(message.hint_index, message.hint_term)
+    agreed = core.log.find_conflict_by_term(message.hint_index, message.hint_term)
     # Go back by at least one entry. If only the base is left to compare, a snapshot follows.
     progress.probe(min(agreed, message.hint_index, max(message.index - 1, 0)) + 1)
 
@@ -240,11 +240,11 @@ def _membership_committed(core: Core, now_ms: int) -> None:
             _send_to(core, progress, now_ms)
     roles.follow_membership(core, now_ms)
     if not core.is_voter:
-        _name_successor(core)
+        _transfer_to_successor(core)
         roles.become_follower(core, core.term, None, now_ms, "removed from the voters")
 
 
-def _name_successor(core: Core) -> None:
+def _transfer_to_successor(core: Core) -> None:
     """Have the voter with the longest log start an election at once when a leader leaves (Raft thesis, 4.2.2)."""
     best = max(core.voters, key=lambda voter: (core.progress[voter].match_index, -voter))
     core.early.append(TimeoutNow(core.node_id, best, core.term, directory_ids=core.directory_ids_to(best)))
@@ -256,7 +256,7 @@ def _confirm_reads(core: Core) -> None:
     )
 
 
-def hand_over_when_ready(core: Core, progress: Progress) -> None:
+def send_timeout_now_if_caught_up(core: Core, progress: Progress) -> None:
     """Let the target of a leadership transfer start an election as soon as it has all entries (thesis, 3.10)."""
     if core.transfer_target == progress.node_id and progress.match_index == core.log.last_index:
         core.early.append(

@@ -14,7 +14,7 @@ def become_follower(core: Core, term: int, leader_id: int | None, now_ms: int, c
         core.set_term(term)
         core.incoming = None
     if core.role is Role.LEADER:
-        _lay_down_leadership(core)
+        _clear_leader_state(core)
     core.role = Role.FOLLOWER
     core.leader_id = leader_id
     core.leader_reported_dead = False
@@ -62,7 +62,7 @@ def retry_timeout(core: Core, now_ms: int, *, pre_vote: bool) -> int:
     """Return how long to wait for votes. This is short while the leader is known to be dead, because there is no leader
     to disturb.
     """
-    if now_ms < core.hurry_until_ms:
+    if now_ms < core.fast_retry_until_ms:
         longest = core.config.death_hint_jitter_max_ms if pre_vote else core.config.death_hint_vote_timeout_ms
         return core.rng.randrange(longest, 3 * longest + 1) + 1
     if pre_vote:
@@ -105,7 +105,7 @@ def follow_membership(core: Core, now_ms: int) -> None:
         del core.progress[node_id]
 
 
-def _lay_down_leadership(core: Core) -> None:
+def _clear_leader_state(core: Core) -> None:
     core.progress = {}
     core.transfer_target = None
     core.uncommitted_bytes = 0

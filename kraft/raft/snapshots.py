@@ -28,7 +28,7 @@ def on_install_snapshot(core: Core, message: InstallSnapshot, now_ms: int) -> No
     if snapshot.index <= core.commit_index or core.log.matches(snapshot.index, snapshot.term):
         core.incoming = None
         core.commit_to(max(core.commit_index, snapshot.index))
-        _answer(core, message, snapshot.size_bytes, installed=True)
+        _respond(core, message, snapshot.size_bytes, installed=True)
         return
     if core.incoming != snapshot:
         core.incoming = snapshot
@@ -36,24 +36,24 @@ def on_install_snapshot(core: Core, message: InstallSnapshot, now_ms: int) -> No
         core.incoming_checksum = 0
     end = message.offset + len(message.data)
     if message.offset != core.incoming_offset or end > snapshot.size_bytes:
-        _answer(core, message, core.incoming_offset, installed=False)
+        _respond(core, message, core.incoming_offset, installed=False)
         return
     core.incoming_offset = end
     core.incoming_checksum = crc32(message.data, core.incoming_checksum)
     if end < snapshot.size_bytes:
         core.chunks_received.append(ChunkReceived(snapshot, message.offset, message.data))
-        _answer(core, message, end, installed=False)
+        _respond(core, message, end, installed=False)
         return
     core.incoming = None
     if core.incoming_checksum != snapshot.checksum:
-        _answer(core, message, 0, installed=False)
+        _respond(core, message, 0, installed=False)
         return
     core.chunks_received.append(ChunkReceived(snapshot, message.offset, message.data))
     core.reset_log(snapshot)
-    _answer(core, message, end, installed=True)
+    _respond(core, message, end, installed=True)
 
 
-def _answer(core: Core, message: InstallSnapshot, next_offset: int, *, installed: bool) -> None:
+def _respond(core: Core, message: InstallSnapshot, next_offset: int, *, installed: bool) -> None:
     core.late.append(
         InstallSnapshotResponse(
             core.node_id,

@@ -52,8 +52,8 @@ def status_of(core: Core) -> RaftStatus:
         members=core.membership.members,
         transfer_target=core.transfer_target,
         followers=tuple(
-            FollowerStatus(each.node_id, each.match_index, each.state, each.last_contact_ms)
-            for each in core.progress.values()
+            FollowerStatus(progress.node_id, progress.match_index, progress.state, progress.last_contact_ms)
+            for progress in core.progress.values()
         ),
         kept_out=core.membership.kept_out,
     )

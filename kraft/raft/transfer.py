@@ -2,7 +2,7 @@
 
 from ottla.kraft.raft.core import Core
 from ottla.kraft.raft.errors import MembershipChangeError, ProposalRefusedError
-from ottla.kraft.raft.replication import hand_over_when_ready, require_leader
+from ottla.kraft.raft.replication import require_leader, send_timeout_now_if_caught_up
 
 
 def transfer_leadership(core: Core, target: int, now_ms: int) -> None:
@@ -18,7 +18,7 @@ def transfer_leadership(core: Core, target: int, now_ms: int) -> None:
         raise ProposalRefusedError(f"leadership is already being transferred to node {core.transfer_target}; try again")
     core.transfer_target = target
     core.transfer_deadline_ms = now_ms + core.config.election_timeout_ms
-    hand_over_when_ready(core, core.progress[target])
+    send_timeout_now_if_caught_up(core, core.progress[target])
 
 
 def tick(core: Core, now_ms: int) -> None:

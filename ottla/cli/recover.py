@@ -69,7 +69,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
             address = advertised(settings, {}, socket.gethostname())[PEER].address
             await recovery.continue_as_only_voter(store, settings.node_id, address, SystemRandom())
         finally:
-            await store.close_store()
+            await store.close()
     finally:
         lock.release_lock()
         disk.close_disk()

@@ -8,7 +8,7 @@ from ottla.cluster.clocks import corrected_time
 from ottla.cluster.groups import coordinators
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.services.produce import ACKS_ALL, PartitionBatches, ProduceService
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.record import BatchBuilder
@@ -111,7 +111,7 @@ async def test_a_clock_that_jumps_deletes_nothing(nodes: int, days: int) -> None
     for broker in cluster.brokers():
         # A single node cannot tell which time is right, and using the later one does no harm.
         alone = nodes == 1 and days > 0
-        assert alone or abs(broker.clock.wall_ms() - now_ms) < DIFFERS_MS
+        assert alone or abs(broker.clock.wall_ms() - now_ms) < SKEW_MAX_MS
     await produce(cluster, node.broker, b"judged by the right time")
     node.clock_off_ms = 0
     await until(lambda: all(map(agrees, cluster.brokers())), 5.0, "clocks that agree")
@@ -163,7 +163,7 @@ def test_a_wrong_clock_is_reported_and_with_two_nodes_both_are() -> None:
         return found
 
     assert simulate(named(3, -2 * HOUR_MS)) == [{1}] * 3
-    assert simulate(named(3, DIFFERS_MS // 2)) == [set()] * 3
+    assert simulate(named(3, SKEW_MAX_MS // 2)) == [set()] * 3
     assert simulate(named(2, 2 * HOUR_MS)) == [{1, 2}] * 2
 
 
@@ -258,7 +258,7 @@ def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
             await cluster.fill(range(10, 20))
             await cluster.commit_offset(7)
             for broker in cluster.brokers():
-                assert broker.clock.earliest_ms() - DIFFERS_MS < cluster.wall_ms() < broker.clock.wall_ms() + DIFFERS_MS
+                assert broker.clock.earliest_ms() - SKEW_MAX_MS < cluster.wall_ms() < broker.clock.wall_ms() + SKEW_MAX_MS
             await cluster.node(1).leave()
             cluster.node(1).clock_off_ms = 0
             await cluster.start(1, 3)

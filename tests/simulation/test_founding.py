@@ -345,7 +345,7 @@ def test_a_survivor_goes_on_without_its_majority_and_the_others_join_it(others_l
             await node.kill()
         store = await RaftStore.open(survivor.disk)
         known = await recovery.continue_as_only_voter(store, 3, survivor.address, cluster.stream("recovery"))
-        await store.close_store()
+        await store.close()
         assert known.membership.voters == {1, 2, 3}
         survivor.start()
         await until(lambda: _serves(survivor), 10, "the survivor alone")

@@ -71,7 +71,7 @@ async def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_leas
     controller = await _serving(cluster)
     others = [node_id for node_id in (1, 2, 3) if node_id != controller.node_id]
     fenced: list[int] = []
-    settle, expired = QuorumController._settle_some, BrokerLeases.expired
+    settle, expired = QuorumController._update_partitions, BrokerLeases.expired
     applied = QuorumController._applied
 
     async def noting(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
@@ -91,7 +91,7 @@ async def test_a_broker_that_speaks_while_another_is_being_fenced_keeps_its_leas
             self.forget(node_id)
         return others
 
-    monkeypatch.setattr(QuorumController, "_settle_some", noting)
+    monkeypatch.setattr(QuorumController, "_update_partitions", noting)
     monkeypatch.setattr(QuorumController, "_applied", slow)
     monkeypatch.setattr(BrokerLeases, "expired", both_at_once)
     await until(lambda: bool(_fenced(controller)), 10, "a fenced broker")
@@ -141,7 +141,7 @@ def test_a_broker_that_dies_with_very_many_partitions_holds_nobody_up(monkeypatc
 @pytest.mark.level("ci")
 def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.MonkeyPatch) -> None:
     """The broker restarts before the fencing of its previous incarnation is complete, and has lost unsynced data."""
-    settle = QuorumController._settle_some
+    settle = QuorumController._update_partitions
 
     async def slowly(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
         await settle(self, request)
@@ -151,7 +151,7 @@ def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.M
         cluster = SimCluster(2)
         controller, dies = await _with_many(cluster, partitions=1200, replication_factor=3)
         epoch = controller.image.brokers[dies].broker_epoch
-        monkeypatch.setattr(QuorumController, "_settle_some", slowly)
+        monkeypatch.setattr(QuorumController, "_update_partitions", slowly)
         await cluster.node(dies).cut_power()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
         cluster.node(dies).start()
@@ -164,7 +164,7 @@ def test_a_new_incarnation_does_not_inherit_isr_membership(monkeypatch: pytest.M
 
 def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch) -> None:
     """The previous controller died after it had fenced a broker and removed it from only some of very many ISRs."""
-    settle = QuorumController._settle_some
+    settle = QuorumController._update_partitions
     stuck: list[QuorumController] = []
 
     async def forever(self: QuorumController, request: FenceBroker | SettleBroker) -> None:
@@ -177,7 +177,7 @@ def test_the_next_controller_finishes_a_fencing(monkeypatch: pytest.MonkeyPatch)
         controller, dies = await _with_many(cluster, partitions=1800, replication_factor=2)
         first = controller.node_id
         stuck.append(controller.controller)
-        monkeypatch.setattr(QuorumController, "_settle_some", forever)
+        monkeypatch.setattr(QuorumController, "_update_partitions", forever)
         await cluster.node(dies).kill()
         await until(lambda: dies in _fenced(controller), 10, "its fencing")
         # Some of the remaining 700 have no replica on the first controller, so its own fencing does not settle them.

@@ -69,7 +69,7 @@ async def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> No
     with no_descriptors(), pytest.raises(TooManyFilesError):
         await store.persist(deque([persist]))
     await store.persist(deque([persist]))
-    await store.close_store()
+    await store.close()
     disk.close_disk()
 
 

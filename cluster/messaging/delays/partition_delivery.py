@@ -27,7 +27,7 @@ from ottla.common.cpu_threads import run_in_cpu_thread
 from ottla.common.node_log import get_logger
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.image import TopicImage
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 log = get_logger("delays")
 T = TypeVar("T")
@@ -186,7 +186,7 @@ class PartitionDelivery:
             for each in islice(self.waiting, ASKED_MAX)
             if 0 < each.known_until_ms < now_ms
         }
-        since_ms = min(each.due_ms for each in asked.values()) - DIFFERS_MS
+        since_ms = min(each.due_ms for each in asked.values()) - SKEW_MAX_MS
         found = await self._way.earlier.find(self._where, since_ms, asked)
         for each in asked.values():
             each.known_until_ms = now_ms + KNOWN_MS

@@ -15,12 +15,12 @@ from ottla.cluster.coordination.step import CoordinatorStep
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayRecord, due_ms_of
 from ottla.errors import OttlaError
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.storage.producers.request_ids import KEPT_MS
 
 READ_PER_STEP = 2000
 FORGET_AGAIN_MS = 1000
-KNOWN_MS = KEPT_MS - DIFFERS_MS
+KNOWN_MS = KEPT_MS - SKEW_MAX_MS
 """How long after a send the topic's log still recognizes its requests, by any node's clock."""
 
 
@@ -121,7 +121,7 @@ class DelayStateMachine:
     def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Start delivering. Earlier batches may have been sent by the previous coordinator."""
         self._left_until = self._next_offset
-        self._begun_until_ms = now.wall_ms + DIFFERS_MS
+        self._begun_until_ms = now.wall_ms + SKEW_MAX_MS
         self._alarm.set()
         return CoordinatorStep()
 

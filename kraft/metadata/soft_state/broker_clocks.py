@@ -7,7 +7,7 @@ hours old. The true time is unknown, so the majority's time is taken as right.
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-DIFFERS_MS = 60_000
+SKEW_MAX_MS = 60_000
 """A clock that differs this much from the median counts as wrong; smaller differences come from networks and busy
 machines.
 """
@@ -15,16 +15,14 @@ FRESH_MS = 10_000
 
 
 class Comparison(NamedTuple):
-    """The result of a comparison of the brokers' clocks.
-
-    median_ms: the time by most clocks now, in ms since the epoch; -1 if they do not agree or there is nothing to
-    compare. off_ms: how far each wrong clock is off, by node; positive if it is ahead. Without a majority it is the
-    distance to the furthest clock. alone: there is only one broker.
-    """
+    """The result of a comparison of the brokers' clocks."""
 
     median_ms: int
+    """The time by most clocks, in milliseconds since the epoch; -1 if they disagree or there is nothing to compare."""
     off_ms: Mapping[int, int]
+    """How far each wrong clock is ahead, by node. Without a majority it is the distance to the furthest clock."""
     alone: bool
+    """Whether there is only one broker."""
 
 
 class BrokerClocks:
@@ -32,32 +30,32 @@ class BrokerClocks:
 
     def __init__(self) -> None:
         # node -> (its wall clock minus our monotonic clock, when it was reported)
-        self._heard: dict[int, tuple[int, int]] = {}
+        self._offsets: dict[int, tuple[int, int]] = {}
 
     def record_clock(self, node_id: int, wall_ms: int, now_ms: int) -> None:
         """Note the wall clock of a broker's heartbeat; -1 means that it is unknown."""
         if wall_ms >= 0:
-            self._heard[node_id] = wall_ms - now_ms, now_ms
+            self._offsets[node_id] = wall_ms - now_ms, now_ms
 
     def compare(self, brokers: Collection[int], now_ms: int) -> Comparison:
-        """Compare the clocks. brokers: the registered ones. Those without a recent heartbeat do not count."""
+        """Compare the clocks of the registered `brokers`. Those without a recent heartbeat do not count."""
         if len(brokers) <= 1:
             return Comparison(-1, {}, alone=True)
         clocks = {
             node_id: offset
-            for node_id, (offset, heard_ms) in self._heard.items()
+            for node_id, (offset, heard_ms) in self._offsets.items()
             if node_id in brokers and now_ms - heard_ms <= FRESH_MS
         }
         if len(clocks) <= 1:
             return Comparison(-1, {}, alone=False)
         ordered = sorted(clocks.values())
         low, high = ordered[(len(ordered) - 1) // 2], ordered[len(ordered) // 2]
-        if high - low >= DIFFERS_MS:
+        if high - low >= SKEW_MAX_MS:
             # There is no majority: if two clocks differ, either or both may be wrong.
             first, last = ordered[0], ordered[-1]
             off = {node_id: max(offset - first, offset - last, key=abs) for node_id, offset in clocks.items()}
             return Comparison(-1, off, alone=False)
         median = (low + high) // 2
         off = {node_id: offset - median for node_id, offset in clocks.items()}
-        wrong = {node_id: by for node_id, by in off.items() if abs(by) >= DIFFERS_MS}
+        wrong = {node_id: by for node_id, by in off.items() if abs(by) >= SKEW_MAX_MS}
         return Comparison(median + now_ms, wrong, alone=False)

@@ -29,8 +29,7 @@ class Contacts(Protocol):
 class BrokerLeases:
     """Keeps each broker's lease deadline: soft state of the controller.
 
-    session_ms: the duration of a lease. suspect_ms: the same for a suspect; it is no longer than the heartbeat
-    interval.
+    A lease lasts `session_ms`. That of a suspect lasts `suspect_ms`, which is no longer than the heartbeat interval.
     """
 
     def __init__(self, session_ms: int, suspect_ms: int, contacts: Contacts) -> None:
@@ -58,9 +57,7 @@ class BrokerLeases:
             self.suspect(node_id, now_ms)
 
     def touch(self, node_id: int, now_ms: int, metadata_offset: int = -1, *, stops: bool = False) -> None:
-        """Renew a broker's lease after a valid heartbeat. metadata_offset: the offset up to which it has applied the
-        metadata. stops: it has asked to stop.
-        """
+        """Renew a broker's lease after a valid heartbeat. Note its applied offset, and whether it asks to stop."""
         for heard in self._stopping.values():
             heard.add(node_id)
         if stops:
@@ -113,15 +110,15 @@ class BrokerLeases:
         late = [node_id for node_id, deadline in self._deadlines.items() if deadline <= now_ms]
         silent = []
         for node_id in late:
-            excused_ms = self._excused_until(node_id)
-            if excused_ms > now_ms:
-                self._deadlines[node_id] = excused_ms
+            extended_ms = self._extended_deadline_ms(node_id)
+            if extended_ms > now_ms:
+                self._deadlines[node_id] = extended_ms
             else:
                 silent.append(node_id)
                 self.forget(node_id)
         return silent
 
-    def _excused_until(self, node_id: int) -> int:
+    def _extended_deadline_ms(self, node_id: int) -> int:
         contact_ms, heard_ms = self._contacts.contact_ms(node_id), self._heard_ms[node_id]
         if contact_ms <= heard_ms:
             return heard_ms

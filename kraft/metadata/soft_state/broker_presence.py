@@ -26,7 +26,7 @@ class BrokerPresence:
         """Update the presence of brokers after a change of the image."""
         if old.brokers is new.brokers:
             return
-        present = {each.node_id for each in new.brokers.values() if not each.fenced}
+        present = {broker.node_id for broker in new.brokers.values() if not broker.fenced}
         for node_id in self._since_ms.keys() - present:
             del self._since_ms[node_id]
         self._damaged &= present

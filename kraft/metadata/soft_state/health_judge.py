@@ -31,7 +31,7 @@ STEP_MAX_MS = 600
 """The time between two judgements counts at most this much, because the whole host may have been paused."""
 ABSENT_MS = 2000
 """A fault that was not seen for this long is gone, and its degradation only waits."""
-FIRST_WAIT_MS, LONGEST_WAIT_MS = 10_000, 320_000
+FIRST_WAIT_MS, MAX_WAIT_MS = 10_000, 320_000
 RELAPSE_MS = 600_000
 """A fault that returns within this time after the end of its degradation is a relapse."""
 
@@ -54,7 +54,7 @@ class _Verdict(Struct):
 class HealthJudge:
     """Soft state of the controller. Times are monotonic milliseconds.
 
-    fresh_ms: how long a heartbeat's measurements count. A broker without heartbeats is left to its lease.
+    A heartbeat's measurements count for `fresh_ms`. A broker without heartbeats is left to its lease.
     """
 
     def __init__(self, fresh_ms: int) -> None:
@@ -93,7 +93,7 @@ class HealthJudge:
         (self._full.add if heartbeat.full else self._full.discard)(node_id)
 
     def degradations(self, live: Collection[int]) -> tuple[Degradation, ...]:
-        """Return the degradations, by broker. live: the unfenced brokers; of the others, only a full disk is known."""
+        """Return the degradations, by broker. Of brokers that are not `live` (unfenced), only a full disk is known."""
         faults = [
             fault
             for fault, verdict in self._verdicts.items()
@@ -114,7 +114,7 @@ class HealthJudge:
         return fault in self._verdicts and self._judged_ms - self._verdicts[fault].seen_ms >= ABSENT_MS
 
     def judge(self, live: Collection[int], now_ms: int, *, detects_slowness: bool) -> None:
-        """Begin and end degradations. live: the unfenced brokers."""
+        """Begin and end the degradations of the `live` (unfenced) brokers."""
         step_ms, self._judged_ms = min(now_ms - self._judged_ms, STEP_MAX_MS), now_ms
         brokers = {
             node_id: report.heartbeat.measurements
@@ -140,7 +140,7 @@ class HealthJudge:
     def _confirm(self, fault: Degradation, now_ms: int) -> None:
         verdict = self._verdicts.setdefault(fault, _Verdict(now_ms, FIRST_WAIT_MS))
         if verdict.has_ended:
-            verdict.wait_ms = min(2 * verdict.wait_ms, LONGEST_WAIT_MS)
+            verdict.wait_ms = min(2 * verdict.wait_ms, MAX_WAIT_MS)
         verdict.seen_ms, verdict.has_ended = now_ms, False
 
     def _end_verdicts(

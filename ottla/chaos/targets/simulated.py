@@ -142,7 +142,7 @@ class SimulatedTarget:
                 await continue_as_only_voter(
                     store, node, machine.address, self.cluster.stream(f"recovery {node} {machine.lives}")
                 )
-                await store.close_store()
+                await store.close()
                 self.invariants.forget_quorum()
 
     def has_joined(self, node: int) -> bool:

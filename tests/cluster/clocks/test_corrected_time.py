@@ -3,7 +3,7 @@
 import pytest
 
 from ottla.cluster.clocks.corrected_time import ACCEPTED_MS, CorrectedTime
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 NOON_MS = 1_700_000_000_000
 DAY_MS = 24 * 3_600_000
@@ -55,7 +55,7 @@ def test_a_clock_that_is_slewed_is_followed() -> None:
     time = CorrectedTime()
     time.compared(-1, NOON_MS, 0, alone=True)
     for minute in range(1, 100):
-        now_ms, shown_ms = 60_000 * minute, NOON_MS + 60_000 * minute + minute * DIFFERS_MS // 2
+        now_ms, shown_ms = 60_000 * minute, NOON_MS + 60_000 * minute + minute * SKEW_MAX_MS // 2
         assert (time.read(shown_ms, now_ms), time.agrees) == (shown_ms, True)
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS, FRESH_MS, BrokerClocks
+from ottla.kraft.metadata.soft_state.broker_clocks import FRESH_MS, SKEW_MAX_MS, BrokerClocks
 
-D, HALF = DIFFERS_MS, DIFFERS_MS // 2
+D, HALF = SKEW_MAX_MS, SKEW_MAX_MS // 2
 NOON_MS = 1_700_000_000_000
 UNKNOWN = -1
 

@@ -6,7 +6,7 @@ from ottla.kraft.metadata.delta import merged
 from ottla.kraft.metadata.image import PartitionRegistration
 from ottla.kraft.metadata.leader_election import Election
 from ottla.kraft.metadata.partition_change import (
-    NOTHING_WANTED,
+    NOTHING_REQUESTED,
     Facts,
     RequestedReplicas,
     effective_min_isr,
@@ -21,7 +21,7 @@ HEALTHY = PartitionRegistration(replicas=(1, 2, 3), isr=(1, 2, 3), leader=1, lea
 def change(
     old: PartitionRegistration,
     eligible: set[int],
-    wanted: RequestedReplicas = NOTHING_WANTED,
+    wanted: RequestedReplicas = NOTHING_REQUESTED,
     *,
     min_isr: int = 2,
     unclean: bool = False,
@@ -32,7 +32,7 @@ def change(
 def after(
     old: PartitionRegistration,
     eligible: set[int],
-    wanted: RequestedReplicas = NOTHING_WANTED,
+    wanted: RequestedReplicas = NOTHING_REQUESTED,
     *,
     min_isr: int = 2,
     unclean: bool = False,

@@ -8,7 +8,7 @@ import pytest
 
 from ottla.cli.kafka.metadata_json import entry, has_secrets
 from ottla.kraft.metadata import acl_changes, records
-from ottla.kraft.metadata.acls import Acl, AclFields, each_acl
+from ottla.kraft.metadata.acls import Acl, AclFields, iter_acls
 from ottla.kraft.metadata.errors import PolicyViolationError, UnsupportedMetadataLevelError
 from ottla.kraft.metadata.replies import Done, ScramCredentialsAltered
 from ottla.kraft.metadata.requests import AlterUserScramCredentials, CreateAcls, DeleteAcls, ScramChange
@@ -39,8 +39,8 @@ def test_a_snapshot_restores_acls_credentials_and_the_decoy_key() -> None:
     restored = MetadataCache()
     restored.restore(MetadataCache(lab.image).snapshot(), lab.image.offset, lab.image.term)
     assert restored.image == lab.image
-    assert list(each_acl(restored.image.acls)) == [acl("a", "User:bob")]
-    assert (len(restored.image.acls), len(list(each_acl(before.acls)))) == (1, 3)
+    assert list(iter_acls(restored.image.acls)) == [acl("a", "User:bob")]
+    assert (len(restored.image.acls), len(list(iter_acls(before.acls)))) == (1, 3)
     assert len(restored.image.decoy_key) == 32
 
 

@@ -57,7 +57,7 @@ def test_a_slice_respects_the_limit_but_has_at_least_one_entry(
 )
 def test_last_not_above_returns_the_last_entry_that_two_logs_may_share(index: int, term: int, expected: int) -> None:
     log = RaftLog(0, 0, entries_of(1, 1, 2, 2, 5, 5))
-    assert log.last_not_above(index, term) == expected
+    assert log.find_conflict_by_term(index, term) == expected
 
 
 @pytest.mark.parametrize("entry", [Entry(2, 1), Entry(4, 1), Entry(3, 0)], ids=["twice", "gap", "older term"])

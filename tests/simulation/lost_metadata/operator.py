@@ -132,7 +132,7 @@ class LostMetadata:
         store = await RaftStore.open(node.disk)
         rng = self.cluster.stream(f"recovery of {node_id} in life {node.lives}")
         await recovery.continue_as_only_voter(store, node_id, node.address, rng)
-        await store.close_store()
+        await store.close()
         node.start()
         await until(lambda: serves(node), LIMIT_S, "the survivor alone")
 

@@ -9,7 +9,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, DelayValue
 from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay, StoreDelay
 from ottla.cluster.messaging.delays.state_machine import FORGET_AGAIN_MS, KNOWN_MS, DelayStateMachine
-from ottla.kraft.metadata.soft_state.broker_clocks import DIFFERS_MS
+from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 WHERE = DelayTarget("t", 0)
 TOPIC_ID = UUID(int=1)
@@ -144,9 +144,9 @@ def test_a_batch_that_may_be_in_delivery_keeps_its_partition_after_a_failover() 
     """The old clock may have been ahead. Batches that cannot be in delivery yet may follow their key."""
     log = Log()
     log.take(1, NOW.wall_ms - 1)
-    log.take(2, NOW.wall_ms + DIFFERS_MS)
-    log.take(3, NOW.wall_ms + DIFFERS_MS + 1)
-    late_ms = NOW.wall_ms + 2 * DIFFERS_MS
+    log.take(2, NOW.wall_ms + SKEW_MAX_MS)
+    log.take(3, NOW.wall_ms + SKEW_MAX_MS + 1)
+    late_ms = NOW.wall_ms + 2 * SKEW_MAX_MS
     assert [each.known_until_ms for each in log.machine.due(late_ms, MOST)] == [0] * 3
     first, second, third = log.again().due(late_ms, MOST)
     assert first.known_until_ms == first.due_ms + KNOWN_MS
