@@ -139,6 +139,9 @@ class _Run:
             await self._find_begun_transactions()
             latest = await self._latest_offsets(unreadable)
             await self._rewrite_groups(latest)
+            if not self._is_valid():
+                # After a truncation during the last swap, other records have the offsets that this run has read.
+                raise _Interrupted
             log.compacted_to(latest.end_offset)
             # Segments that were full may be small now.
             self._left = [s for s in log.segments[:-1] if s.base_offset >= begin]

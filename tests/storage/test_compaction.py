@@ -6,6 +6,7 @@ import tracemalloc
 from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import msgspec
 import pytest
@@ -444,3 +445,27 @@ def test_an_unreadable_batch_is_kept_unchanged_and_reported_once() -> None:
     again = run(compact_all(log))
     assert again.segments
     assert not again.unreadable
+
+
+def test_a_deleted_key_stays_deleted_after_a_truncation_at_the_end_of_a_compaction() -> None:
+    """If the new records counted as compacted, their tombstone would expire without removing the older value."""
+    log = new_filled(SimDisk(random.Random(0)), keys=15)
+    log.reconfigure(msgspec.structs.replace(CONFIG, segment_bytes=10_000))
+    sync_folder = log.disk.sync_folder
+
+    async def truncate_after_the_swap(path: str) -> None:
+        if log.segments[0].name.revision and log.log_end_offset == 15:
+            log.truncate_to(8)
+        await sync_folder(path)
+
+    with patch.object(log.disk, "sync_folder", truncate_after_the_swap):
+        run(log.compact(high_watermark=15, now_ms=NOW_MS))
+    assert log.log_end_offset == 8
+    log.append_as_leader(batch(None, key=b"k0"), 1, NOW_MS)
+    for now_ms in (NOW_MS, NOW_MS + 2 * CONFIG.delete_retention_ms):
+        for _ in range(10):
+            log.append_as_leader(batch(b"later", key=b"k1"), 1, NOW_MS)
+        state_of(log).roll(NOW_MS)
+        run(log.checkpoint())
+        assert run(log.compact(high_watermark=log.log_end_offset, now_ms=now_ms)).segments
+        assert b"k0" not in picture(log)
