@@ -292,7 +292,7 @@ class RaftStore:
         if self._snapshot is not None:
             self._snapshot.close()
         self._synced_end.close()
-        await self._log.close_log()
+        await self._log.close()
 
     def _drop_receiving(self) -> None:
         """Abandon a partly received snapshot; the next start removes its file."""

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ottla.storage.log_checkpoint import LogCheckpoint
 from ottla.storage.segment import Segment
 
-UNNOTED_MS_MAX = 3_600_000
+CHECKPOINT_DELAY_MAX_MS = 3_600_000
 """An append time is written to the checkpoint at most this long after the append."""
 
 
@@ -23,7 +23,7 @@ class AppendTimes(NamedTuple):
     last_ms: int
 
 
-def of_rescanned(segment: Segment, saved: LogCheckpoint | None, now_ms: int) -> int:
+def last_append_after_rescan(segment: Segment, saved: LogCheckpoint | None, now_ms: int) -> int:
     """Return the last append time of a segment without index files."""
     if saved is None or saved.segment != (segment.name.sequence, segment.name.revision):
         return now_ms
@@ -42,11 +42,11 @@ def set_creation_times(segments: Sequence[Segment], saved: LogCheckpoint | None,
         before_ms = segment.last_append_ms
 
 
-def unnoted(active: Segment, saved: LogCheckpoint | None, now_ms: int) -> bool:
+def needs_checkpoint(active: Segment, saved: LogCheckpoint | None, now_ms: int) -> bool:
     """Return whether the active segment's append time should be written to the checkpoint now."""
     if not active.size:
         return False
     if saved is None or saved.segment[0] != active.name.sequence:
-        return now_ms - active.created_ms > UNNOTED_MS_MAX
+        return now_ms - active.created_ms > CHECKPOINT_DELAY_MAX_MS
     quiet_ms = now_ms - active.last_append_ms
-    return saved.last_append_ms != active.last_append_ms and quiet_ms > UNNOTED_MS_MAX
+    return saved.last_append_ms != active.last_append_ms and quiet_ms > CHECKPOINT_DELAY_MAX_MS

@@ -20,7 +20,7 @@ SLICE_S = 0.025
 """The time after which the event loop is asked whether to continue."""
 WORK_S = 0.0005
 PAUSE_S = 0.002
-PER_WAITED = 10
+WAIT_BACKOFF_FACTOR = 10
 """The thread sleeps this many times as long as it had to wait."""
 PAUSE_MAX_S = 0.01
 """The longest sleep, so that compaction makes progress on a machine that is always busy."""
@@ -32,7 +32,7 @@ class BackgroundThread:
     def __init__(self) -> None:
         self._thread = ThreadPoolExecutor(1, thread_name_prefix="background")
 
-    async def run_steps_in_thread(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
+    async def run_steps_in_thread(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
         """Run the steps as Disk.in_background describes. After it ends, nothing is running any more, even if it was
         cancelled.
         """
@@ -41,11 +41,11 @@ class BackgroundThread:
         while True:
             if await run_uncancelled(loop.run_in_executor(self._thread, slices.next)):
                 return slices.result
-            if not still_good():
+            if not is_valid():
                 steps.close()
                 return None
 
-    def stop_thread(self) -> None:
+    def close(self) -> None:
         """Wait for running work and end the thread."""
         self._thread.shutdown(wait=True)
 
@@ -59,19 +59,19 @@ class _Slices(Generic[T]):
 
     def next(self) -> bool:
         """Continue for SLICE_S. Returns whether the work is done, with its `result`. Raises the errors of the work."""
-        now = real_time.perf_counter()
-        end = now + SLICE_S
-        while now < end:
-            began, ran = now, real_time.thread_time()
-            pause = now + WORK_S
-            while now < pause:
+        now_s = real_time.perf_counter()
+        end_s = now_s + SLICE_S
+        while now_s < end_s:
+            began_s, cpu_s = now_s, real_time.thread_time()
+            pause_at_s = now_s + WORK_S
+            while now_s < pause_at_s:
                 try:
                     next(self._steps)
                 except StopIteration as done:
                     self.result = done.value
                     return True
-                now = real_time.perf_counter()
-            waited = now - began - (real_time.thread_time() - ran)
-            real_time.sleep(min(PAUSE_S + PER_WAITED * max(waited, 0.0), PAUSE_MAX_S))
-            now = real_time.perf_counter()
+                now_s = real_time.perf_counter()
+            waited_s = now_s - began_s - (real_time.thread_time() - cpu_s)
+            real_time.sleep(min(PAUSE_S + WAIT_BACKOFF_FACTOR * max(waited_s, 0.0), PAUSE_MAX_S))
+            now_s = real_time.perf_counter()
         return False

@@ -15,14 +15,14 @@ from ottla.records.batch import (
     iter_validated,
     set_timestamps,
 )
-from ottla.records.compression import BEGINNINGS, Compression, codec, decompress, most_unpacked
+from ottla.records.compression import MAGIC_BYTES, Compression, codec, decompress, max_decompressed_bytes
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import RECORD_BYTES_MIN, keyed_records, read_varint
 from ottla.storage.errors import BatchTooLargeError, InvalidTimestampError
 from ottla.storage.log_config import INT64_MAX, LogConfig
 
-_BROKERS_BITS = LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT
-LOOKED_INTO_MAX = 50_000
+_BROKER_ONLY_BITS = LOG_APPEND_TIME_BIT | DELETE_HORIZON_BIT
+DECODED_RECORDS_MAX = 50_000
 """The maximum number of records decoded per append, which takes a tenth of a second in a thread. A megabyte of usual
 records has fewer, but a few hundred crafted bytes can contain a million.
 """
@@ -34,18 +34,18 @@ class DecodingRules:
     """Decides which batches must be decoded, by the settings of the log."""
 
     def __init__(self, config: LogConfig, now_ms: int) -> None:
-        self._stamped = config.message_timestamp_type == "LogAppendTime"
+        self._uses_log_append_time = config.message_timestamp_type == "LogAppendTime"
         limit = config.message_timestamp_after_max_ms
-        self._latest = now_ms + limit if limit >= 0 and not self._stamped else INT64_MAX
+        self._latest = now_ms + limit if limit >= 0 and not self._uses_log_append_time else INT64_MAX
         self._earliest = now_ms - config.message_timestamp_before_max_ms
-        self._all = config.records_check_enable or config.compacts or _old_is_refused(config)
+        self._decodes_all = config.records_check_enable or config.compacts or _refuses_old_timestamps(config)
 
-    def about(self, header: BatchHeader) -> bool:
+    def must_decode(self, header: BatchHeader) -> bool:
         """Return whether a batch must be decoded, because of the settings or an implausible header."""
         return bool(
-            self._all
-            or header.attributes & _BROKERS_BITS
-            or not (self._stamped or self._earliest <= header.base_timestamp <= header.max_timestamp <= self._latest)
+            self._decodes_all
+            or header.attributes & _BROKER_ONLY_BITS
+            or not (self._uses_log_append_time or self._earliest <= header.base_timestamp <= header.max_timestamp <= self._latest)
         )
 
 
@@ -56,22 +56,22 @@ def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int
     Raises CorruptBatchError, InvalidRecordError, BatchTooLargeError, InvalidTimestampError,
     UnsupportedCompressionError.
     """
-    doubts = DecodingRules(config, now_ms)
+    decoding_rules = DecodingRules(config, now_ms)
     batches = list(iter_validated(data))
     if not 0 < len(batches) <= BATCHES_MAX:
         raise InvalidRecordError(f"{len(batches)} record batches for one partition: send 1 to {BATCHES_MAX} at a time")
-    looked_into = 0
+    decoded_records = 0
     for index, (position, header) in enumerate(batches):
-        _check(header, config)
+        _check_header(header, config)
         _check_beginning(data, position + HEADER_BYTES, header)
-        if doubts.about(header):
-            looked_into += header.records_count
-            if looked_into > LOOKED_INTO_MAX:
+        if decoding_rules.must_decode(header):
+            decoded_records += header.records_count
+            if decoded_records > DECODED_RECORDS_MAX:
                 raise InvalidRecordError(
-                    f"{looked_into} records in batches that the leader must decode because of this topic's settings: "
-                    f"send at most {LOOKED_INTO_MAX} at a time"
+                    f"{decoded_records} records in batches that the leader must decode because of this topic's settings: "
+                    f"send at most {DECODED_RECORDS_MAX} at a time"
                 )
-            batches[index] = position, _looked_into(data, position, header, config, now_ms)
+            batches[index] = position, _validate_records(data, position, header, config, now_ms)
     return batches
 
 
@@ -82,7 +82,7 @@ def undecodable(error: CorruptBatchError) -> InvalidRecordError:
     return InvalidRecordError(f"the records of the batch cannot be read: {error}")
 
 
-def _check(header: BatchHeader, config: LogConfig) -> None:
+def _check_header(header: BatchHeader, config: LogConfig) -> None:
     """Check the header on its own."""
     if header.size > config.max_message_bytes:
         raise BatchTooLargeError(
@@ -96,7 +96,7 @@ def _check(header: BatchHeader, config: LogConfig) -> None:
     room = header.size - HEADER_BYTES
     if attributes & COMPRESSION_MASK:
         codec(header.compression)
-        room = most_unpacked(room)
+        room = max_decompressed_bytes(room)
     if count * RECORD_BYTES_MIN > room:
         raise InvalidRecordError(
             f"record batch of {header.size} bytes claims to have {count} records: it is too small for them"
@@ -107,7 +107,7 @@ def _check_beginning(data: bytearray, begin: int, header: BatchHeader) -> None:
     """Check the first bytes after the header, which is cheap: the codec's magic bytes, or the first record's length."""
     kind, room = header.attributes & COMPRESSION_MASK, header.size - HEADER_BYTES
     if kind:
-        if not data.startswith(BEGINNINGS[kind], begin):
+        if not data.startswith(MAGIC_BYTES[kind], begin):
             raise InvalidRecordError(f"the data is not in {Compression(kind).name.lower()} format")
         return
     try:
@@ -122,30 +122,30 @@ def _check_beginning(data: bytearray, begin: int, header: BatchHeader) -> None:
         )
 
 
-def _old_is_refused(config: LogConfig) -> bool:
+def _refuses_old_timestamps(config: LogConfig) -> bool:
     limited = config.message_timestamp_before_max_ms < INT64_MAX
     return limited and config.message_timestamp_type == "CreateTime"
 
 
-def _looked_into(data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int) -> BatchHeader:
+def _validate_records(data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int) -> BatchHeader:
     """Decode the records, check them, and return the corrected header."""
-    stamped = config.message_timestamp_type == "LogAppendTime"
-    if stamped and header.is_log_append_time:
+    uses_log_append_time = config.message_timestamp_type == "LogAppendTime"
+    if uses_log_append_time and header.is_log_append_time:
         raise InvalidTimestampError("only the leader may set the timestamp type LogAppendTime in a batch")
-    header = header._replace(attributes=header.attributes & ~_BROKERS_BITS)
+    header = header._replace(attributes=header.attributes & ~_BROKER_ONLY_BITS)
     packed = memoryview(data)[position + HEADER_BYTES : position + header.size]
     newest, without_key = NO_TIMESTAMP, []
     try:
         unpacked = decompress(Compression(header.compression), packed)
         # Kafka refuses wrong offset deltas only in compressed batches, and returns them to readers in the others.
-        honest = config.compacts or config.records_check_enable
-        records = keyed_records(header, unpacked, honest=honest)
+        check_offsets = config.compacts or config.records_check_enable
+        records = keyed_records(header, unpacked, check_offsets=check_offsets)
         for index, (_, key, _, when_ms, _) in enumerate(records):
             if when_ms > newest:
                 newest = when_ms
             if key is None:
                 without_key.append(index)
-            if not stamped:
+            if not uses_log_append_time:
                 _check_time(when_ms, config, now_ms)
     except CorruptBatchError as error:
         raise undecodable(error) from error

@@ -14,11 +14,10 @@ MAGIC_AT = 16
 
 
 def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[int, int] | None:
-    """Return (base offset, position) of the batch that contains `offset`. start: the same pair for the batch at which
-    the search begins; no offset is missing from there to the position `stop`.
+    """Return (base offset, position) of the batch that contains `offset`, or None if all batches end before it.
 
-    Returns None if all batches end before. Raises CorruptBatchError, OSError. It checks the CRC of the batches that it
-    passes, but does not read the one that it returns.
+    The search begins at the batch whose pair is `start`; no offset is missing from there to the position `stop`. It
+    checks the CRC of the batches that it passes, but not of the one that it returns. Raises CorruptBatchError, OSError.
     """
     (expected, position), chunk, origin = start, memoryview(b""), start[1]
     while position < stop:
@@ -40,7 +39,7 @@ def seek(read: ReadAt, start: tuple[int, int], stop: int, offset: int) -> tuple[
 def valid_batch_from(file: DiskFile, position: int, stop: int, *, first_offset: int, next_offset: int) -> int | None:
     """Return the position of a complete, valid batch of the log in [position, stop), or None.
 
-    first_offset: the first offset of the file. next_offset: the offset that the batch at `position` should have.
+    The file begins at `first_offset`, and the batch at `position` should begin at `next_offset`.
 
     A torn write has no valid batch after it; damage in the middle has one (FAST'18, protocol-aware recovery). A valid
     batch at `position` itself is damage, too: an offset, which the CRC does not cover, is wrong. A later batch whose

@@ -135,7 +135,7 @@ class Disk(Protocol):
         """
         ...
 
-    async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
+    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
         """Run work that may take minutes in the background, in steps as `run_steps_in_turn` does, without slowing down
         the event loop or the syncs. Nothing else may use the same files in the meantime.
         """
@@ -161,7 +161,7 @@ NO_DESCRIPTORS = (errno.EMFILE, errno.ENFILE)
 def shortage(doing: str, error: OSError) -> DiskFullError | None:
     """Return the error to raise for a temporary shortage of disk space or file descriptors; None for any other error.
 
-    Such a shortage does not damage a log. doing: what failed, as in "write x".
+    Such a shortage does not damage a log. `doing` says what failed, as in "write x".
     """
     if error.errno in DISK_FULL_ERRNOS:
         return DiskFullError(f"could not {doing}: {error.strerror}; free some space, no data was lost")

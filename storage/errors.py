@@ -60,16 +60,14 @@ class LogDamagedError(OttlaError):
 
 
 class SegmentDamagedError(LogDamagedError):
-    """A read has met damage. It succeeds on another replica, or after the repair.
-
-    base_offset: that of the segment; None if the log knows the damage already.
-    """
+    """A read has met damage. It succeeds on another replica, or after the repair."""
 
     retriable = True
 
     def __init__(self, message: str, base_offset: int | None = None) -> None:
         super().__init__(message)
         self.base_offset = base_offset
+        """The base offset of the segment; None if the log knows the damage already."""
 
 
 class LogChangedError(OttlaError):

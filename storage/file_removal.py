@@ -25,7 +25,7 @@ FREE_SHARE_MIN = 0.1
 
 
 def remove_path(path: Path, cancelled: Event) -> None:
-    """Remove a file or folder; no error if it does not exist. cancelled: ends the pauses. Raises OSError."""
+    """Remove a file or folder; no error if it does not exist. `cancelled` ends the pauses. Raises OSError."""
     with suppress(FileNotFoundError):
         is_folder = path.is_dir() and not path.is_symlink()
         for file in list(path.iterdir()) if is_folder else [path]:

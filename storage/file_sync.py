@@ -24,10 +24,10 @@ def _libc() -> ctypes.CDLL | None:
 
 def have_syncfs() -> bool:
     """Return whether `syncfs` exists and reports write errors, as Linux does since 5.8."""
-    facts = os.uname()
-    if facts.sysname != "Linux" or _libc() is None:
+    system = os.uname()
+    if system.sysname != "Linux" or _libc() is None:
         return False
-    digits = facts.release.replace("-", ".").split(".")[:2]
+    digits = system.release.replace("-", ".").split(".")[:2]
     if not all(digit.isdigit() for digit in digits):
         return False
     return tuple(map(int, digits)) >= _SYNCFS_REPORTS_ERRORS_SINCE

@@ -15,9 +15,10 @@ OnError = Callable[[PartitionLog, LogOfflineError], None]
 
 
 class SyncRound:
-    """One sync of all requested logs. ended_ns: from `perf_counter_ns`; 0 until it has ended."""
+    """One sync of all requested logs."""
 
     ended_ns = 0
+    """From `perf_counter_ns`; 0 until the sync has ended."""
 
 
 class GroupCommit:
@@ -64,10 +65,10 @@ class GroupCommit:
         try:
             await future
         finally:
-            left = self._waiters.get(log, [])
-            if entry in left:
-                left.remove(entry)
-            if not left:
+            waiters = self._waiters.get(log, [])
+            if entry in waiters:
+                waiters.remove(entry)
+            if not waiters:
                 self._waiters.pop(log, None)
 
     async def run_syncs(self) -> None:

@@ -28,39 +28,35 @@ from ottla.storage.validated_batches import ValidatedBatches, validate_batches
 
 
 class AppendInfo(NamedTuple):
-    """The offsets of appended batches: [base_offset, end_offset).
-
-    duplicate: they had been appended before. append_time_ms: the leader's timestamp under LogAppendTime, otherwise
-    -1. batches: the bytes that a leader has written.
-    """
+    """The offsets of appended batches: [base_offset, end_offset)."""
 
     base_offset: int
     end_offset: int
     duplicate: bool
+    """Whether they had been appended before."""
     append_time_ms: int
+    """The leader's timestamp under LogAppendTime, otherwise -1."""
     batches: Buffer = b""
+    """The bytes that a leader has written."""
 
 
 class TransactionalAppend(NamedTuple):
-    """The batches of a producer whose transaction is known to include this partition.
-
-    from_coordinator: they are offsets that a group coordinator writes for the producer, without sequence numbers.
-    """
+    """The batches of a producer whose transaction is known to include this partition."""
 
     batches: Buffer | ValidatedBatches
     producer: ProducerIdAndEpoch
     from_coordinator: bool = False
+    """Whether they are offsets that a group coordinator writes for the producer, without sequence numbers."""
 
 
 class MarkerAppend(NamedTuple):
-    """A transaction marker.
-
-    decision_offset: where the coordinator's log has the decision. It tells a repeated marker from that of the next
-    transaction, which has the same producer epoch in the classic protocol. None if an operator aborts.
-    """
+    """A transaction marker."""
 
     marker: Marker
     decision_offset: int | None
+    """Where the coordinator's log has the decision; None if an operator aborts. It tells a repeated marker from that of
+    the next transaction, which has the same producer epoch in the classic protocol.
+    """
 
 
 LeaderAppend = Buffer | ValidatedBatches | TransactionalAppend | MarkerAppend
@@ -90,15 +86,15 @@ def append_as_leader(log: LogState, batches: LeaderAppend, leader_epoch: int, no
             raise TransactionalBatchError(
                 f"producer {header.producer_id} sent a transactional batch: the request needs its transactional id"
             )
-    known = None if from_coordinator else _find_duplicate(checked, log.producers)
-    if known is not None:
+    duplicate = None if from_coordinator else _find_duplicate(checked, log.producers)
+    if duplicate is not None:
         if producer is not None and producer.producer_id not in log.producers.transactions.first_offsets:
             # Otherwise a forged batch with these sequence numbers would take the place of the transaction's own.
             raise InvalidTransactionStateError(
                 f"a batch outside of the transaction of producer {producer.producer_id} has these sequence numbers: "
                 "abort the transaction"
             )
-        return AppendInfo(known[0], known[1], True, -1)
+        return AppendInfo(duplicate[0], duplicate[1], duplicate=True, append_time_ms=-1)
     return _append(log, data, checked, leader_epoch, now_ms)
 
 
@@ -116,7 +112,7 @@ def _append_marker(log: LogState, append: MarkerAppend, leader_epoch: int, now_m
                 f"{marker.coordinator_epoch}"
             )
         if decision is not None and decision <= entry.last_decision:
-            return AppendInfo(last_offset, last_offset + 1, True, -1)
+            return AppendInfo(last_offset, last_offset + 1, duplicate=True, append_time_ms=-1)
         if epoch < entry.epoch:
             raise InvalidProducerEpochError(f"producer {producer_id} is at epoch {entry.epoch}, the marker at {epoch}")
     # A marker is not validated: no setting of the topic may keep a transaction open.
@@ -144,14 +140,14 @@ def _append(
     for (_, header), place in zip(checked, placed, strict=True):
         if header.producer_id >= 0:
             log.producers.update(header, place[1], now_ms, marker)
-    return AppendInfo(base, log.log_end_offset, False, stamp, data)
+    return AppendInfo(base, log.log_end_offset, duplicate=False, append_time_ms=stamp, batches=data)
 
 
 def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None) -> AppendInfo:
     """Append a leader's batches unchanged, as PartitionLog.append_as_follower describes."""
     log.check_online()
-    begun_ms, now = times or AppendTimes(log.clock_ms, log.clock_ms)
-    log.set_clock(max(log.clock_ms, now))
+    begun_ms, append_ms = times or AppendTimes(log.clock_ms, log.clock_ms)
+    log.set_clock(max(log.clock_ms, append_ms))
     start, expected, first = log.local_start_offset, log.log_end_offset, parse_header(batches)
     inside = start == expected and first.base_offset < start <= first.last_offset
     if inside:
@@ -162,12 +158,12 @@ def append_as_follower(log: LogState, batches: Buffer, times: AppendTimes | None
         log.truncate_fully_and_start_at(expected, log.producers)
     _check_first_epoch(log, headers[0][1])
     placed = [(p, h.base_offset, h.last_offset, h.max_timestamp) for p, h in headers]
-    log.append(batches, placed, now, begun_ms, gaps=_has_gaps(headers, log.log_end_offset))
+    log.append(batches, placed, append_ms, begun_ms, gaps=_has_gaps(headers, log.log_end_offset))
     for position, header in headers:
         log.epochs.assign(header.partition_leader_epoch, header.base_offset)
-        log.producers.update(header, header.base_offset, now, marker_at(batches, position, header))
+        log.producers.update(header, header.base_offset, append_ms, marker_at(batches, position, header))
     log.advance_local_start(start)
-    return AppendInfo(headers[0][1].base_offset, log.log_end_offset, False, -1)
+    return AppendInfo(headers[0][1].base_offset, log.log_end_offset, duplicate=False, append_time_ms=-1)
 
 
 def _check_first_epoch(log: LogState, header: BatchHeader) -> None:
@@ -187,16 +183,16 @@ def _find_duplicate(batches: list[tuple[int, BatchHeader]], producers: ProducerS
     Raises the errors of ProducerStates.check, and InvalidRecordError if only some of them are duplicates.
     """
     if len(batches) == 1:
-        mark = producers.check(batches[0][1])
-        return None if mark is None else (mark.first_offset, mark.last_offset + 1)
-    marks = [mark for mark in _check_several(batches, producers) if mark is not None]
-    if not marks:
+        duplicate = producers.check(batches[0][1])
+        return None if duplicate is None else (duplicate.first_offset, duplicate.last_offset + 1)
+    duplicates = [duplicate for duplicate in _check_several(batches, producers) if duplicate is not None]
+    if not duplicates:
         return None
-    if len(marks) < len(batches):
+    if len(duplicates) < len(batches):
         raise InvalidRecordError(
-            f"{len(marks)} of {len(batches)} batches of one request were appended before, the others were not"
+            f"{len(duplicates)} of {len(batches)} batches of one request were appended before, the others were not"
         )
-    return marks[0].first_offset, marks[-1].last_offset + 1
+    return duplicates[0].first_offset, duplicates[-1].last_offset + 1
 
 
 def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerStates) -> list[BatchMetadata | None]:
@@ -212,13 +208,13 @@ def _check_several(batches: list[tuple[int, BatchHeader]], producers: ProducerSt
             f"up to {WINDOW}"
         )
     trial = producers.fork(set(idempotent))
-    marks: list[BatchMetadata | None] = []
+    duplicates: list[BatchMetadata | None] = []
     for _, header in batches:
-        mark = trial.check(header)
-        if mark is None:
+        duplicate = trial.check(header)
+        if duplicate is None:
             trial.update(header, 0, 0)
-        marks.append(mark)
-    return marks
+        duplicates.append(duplicate)
+    return duplicates
 
 
 def _place(

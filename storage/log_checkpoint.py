@@ -12,33 +12,27 @@ FILE_NAME = "log.checkpoint"
 
 
 class LogCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """The state of a log that was durable when this was written.
-
-    recovery_point: every byte before this offset was synced.
-
-    sequence: that of the newest segment at that moment. A truncation after it creates a newer segment that begins at a
-    lower offset.
-
-    segment, position: the sequence and revision of the segment that ended at the recovery point, and its size.
-
-    first_dirty_offset: compaction has processed everything before it.
-
-    epochs, producers: leader epochs and producer states as of the recovery point.
-
-    metadata_level: that of the log's formats. The log keeps it after a restart, before the node knows the metadata.
-    """
+    """The state of a log that was durable when this was written. The names of the fields are stored."""
 
     local_start_offset: int = msgspec.field(name="log_start_offset")
     recovery_point: int
+    """Every byte before this offset was synced."""
     sequence: int
+    """The sequence of the newest segment. A later truncation creates a newer segment that begins at a lower offset."""
     segment: tuple[int, int]
+    """The sequence and the revision of the segment that ended at the recovery point."""
     position: int
+    """The size of that segment."""
     first_dirty_offset: int
+    """Compaction has processed everything before it."""
     epochs: list[tuple[int, int]]
+    """The leader epochs as of the recovery point, each with its first offset."""
     producers: bytes
+    """The encoded producer states as of the recovery point."""
     last_append_ms: int
     created_ms: int
     metadata_level: int = 0
+    """The level of the log's formats. The log keeps it after a restart, before the node knows the metadata."""
     purged_offset: int | None = None
     """As in `LogState`. Release 0.1.0 does not write it."""
     damaged_segments: tuple[int, ...] = ()
@@ -64,7 +58,7 @@ def load(disk: Disk, folder: str) -> LogCheckpoint | None:
         raise UnreadableFileError(f"{path} is damaged: {error}") from error
 
 
-async def save(disk: Disk, folder: str, facts: LogCheckpoint) -> None:
+async def save(disk: Disk, folder: str, content: LogCheckpoint) -> None:
     """Replace the folder's checkpoint. Raises OSError."""
-    version = formats.LOG_CHECKPOINT.version_at(facts.metadata_level)
-    await checkpoint.write(disk, f"{folder}/{FILE_NAME}", msgspec.msgpack.encode(facts), version)
+    version = formats.LOG_CHECKPOINT.version_at(content.metadata_level)
+    await checkpoint.write(disk, f"{folder}/{FILE_NAME}", msgspec.msgpack.encode(content), version)

@@ -80,17 +80,17 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def __post_init__(self) -> None:
         """Validate the settings. Raises ValueError naming the setting."""
-        for name, least in _LEAST.items():
+        for name, minimum in _MINIMUMS.items():
             value = getattr(self, name)
-            if value < least:
-                raise ValueError(f"{name} is {value}; the minimum is {least}")
+            if value < minimum:
+                raise ValueError(f"{name} is {value}; the minimum is {minimum}")
         if not 0 <= self.min_cleanable_dirty_ratio <= 1:
             raise ValueError(
                 f"min_cleanable_dirty_ratio is {self.min_cleanable_dirty_ratio}; it must be between 0 and 1"
             )
 
 
-_LEAST = {
+_MINIMUMS = {
     "segment_bytes": 64,
     "segment_ms": 1,
     "index_interval_bytes": 0,

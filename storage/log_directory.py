@@ -76,10 +76,7 @@ class LogKey(NamedTuple):
 
 
 class LogDirectory:
-    """The partition logs of a node. Call `open`, then `load`, and `close_directory` at the end.
-
-    logs: by (topic UUID, partition). failed: folder -> why its log could not be opened.
-    """
+    """The partition logs of a node. Call `open`, then `load`, and `close` at the end."""
 
     def __init__(self, disk: Disk, lock: DiskLock, meta: NodeMeta, *, was_clean: bool) -> None:
         """Use `open` instead."""
@@ -89,12 +86,13 @@ class LogDirectory:
         self.logs: dict[LogKey, PartitionLog] = {}
         self.identities: dict[LogKey, LogIdentity] = {}
         self.failed: dict[str, OttlaError] = {}
+        """Why a log could not be opened, closed or removed, by folder."""
         self.loaded_ms = 0
         """The wall-clock time at which the logs were opened, even if the clock was wrong."""
         self._lock = lock
         self._extra: list[PartitionLog] = []
         self._removals: dict[str, None] = {}
-        self._removal_wanted = asyncio.Event()
+        self._removal_requested = asyncio.Event()
 
     @classmethod
     async def open(
@@ -102,8 +100,8 @@ class LogDirectory:
     ) -> "LogDirectory":
         """Lock the folder and check that it belongs to this node. This loads no logs.
 
-        cluster_id: the folder must belong to this cluster or to none. It is not recorded, because it may be mistyped.
-        is_translated: is recorded only in a new folder.
+        The folder must belong to the cluster `cluster_id` or to none. That id is not recorded, because it may be
+        mistyped. `is_translated` is recorded only in a new folder.
         Raises DataDirectoryError (in use, not writable, another node's or cluster's), UnreadableFileError.
         """
         try:
@@ -176,10 +174,10 @@ class LogDirectory:
         Raises UnreadableFileError.
         """
         path = f"{folder}/{IDENTITY_FILE}"
-        found = checkpoint.read_known(self.disk, path, formats.IDENTITY_FILE)
-        if found is not None:
+        payload = checkpoint.read_known(self.disk, path, formats.IDENTITY_FILE)
+        if payload is not None:
             try:
-                return msgspec.json.decode(found, type=LogIdentity)
+                return msgspec.json.decode(payload, type=LogIdentity)
             except msgspec.DecodeError as error:
                 raise UnreadableFileError(f"{path} is damaged: {error}") from error
         return None
@@ -223,34 +221,34 @@ class LogDirectory:
 
     async def create_log(self, identity: LogIdentity, config: LogConfig, *, now_ms: int = 0) -> PartitionLog:
         """Create an empty log. Raises DataDirectoryError when its folder is in use, LogOfflineError, DiskFullError."""
-        (made,) = await self.create_logs([(identity, config)], now_ms=now_ms)
-        if isinstance(made, OttlaError):
-            raise made
-        return made
+        (result,) = await self.create_logs([(identity, config)], now_ms=now_ms)
+        if isinstance(result, OttlaError):
+            raise result
+        return result
 
     async def create_logs(
-        self, wanted: Sequence[tuple[LogIdentity, LogConfig]], *, now_ms: int
+        self, new_logs: Sequence[tuple[LogIdentity, LogConfig]], *, now_ms: int
     ) -> list[PartitionLog | OttlaError]:
         """Create empty logs and make them durable together. If one cannot be created, the result has the error of
         `create_log` instead.
         """
-        made = [self._start_creation(identity, config, now_ms) for identity, config in wanted]
-        begun = [each for each in made if isinstance(each, _Begun)]
+        creations = [self._start_creation(identity, config, now_ms) for identity, config in new_logs]
+        pending = [creation for creation in creations if isinstance(creation, _PendingLog)]
         try:
-            await self.disk.sync([each.file for each in begun])
-            for each in begun:
-                each.take_name(self.disk)
-            await self.disk.sync([each.file for each in begun])
+            await self.disk.sync([creation.file for creation in pending])
+            for creation in pending:
+                creation.publish_identity(self.disk)
+            await self.disk.sync([creation.file for creation in pending])
         except OSError as error:
-            for each in begun:
-                self._forget(each.key)
-                each.log.fence("create", error)
+            for creation in pending:
+                self._forget(creation.key)
+                creation.log.fence("create", error)
         finally:
-            for each in begun:
-                each.file.close()
-        return [_outcome(each) for each in made]
+            for creation in pending:
+                creation.file.close()
+        return [_outcome(creation) for creation in creations]
 
-    def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_Begun | OttlaError":
+    def _start_creation(self, identity: LogIdentity, config: LogConfig, now_ms: int) -> "_PendingLog | OttlaError":
         key, folder = LogKey(identity.topic_id, identity.partition), identity.folder
         assert key not in self.logs, f"{folder} exists already"
         if self.disk.exists(folder) and folder not in self.disk.list(""):
@@ -273,7 +271,7 @@ class LogDirectory:
         except OSError as error:
             return log.fence("create", error)
         self.logs[key], self.identities[key] = log, identity
-        return _Begun(key, log, file)
+        return _PendingLog(key, log, file)
 
     async def open_extra(self, folder: str, config: LogConfig, *, now_ms: int, start_offset: int = 0) -> PartitionLog:
         """Open a log that belongs to no topic (the metadata log), or create it; its content is durable on return.
@@ -303,7 +301,7 @@ class LogDirectory:
         if log is None:
             return
         self._forget(key)
-        await log.close_log(clean=False)
+        await log.close(clean=False)
         await self.delete_folder(log.folder, key)
 
     async def set_aside(self, topic_id: str, partition: int, suffix: str = STRAY_SUFFIX) -> str | None:
@@ -317,7 +315,7 @@ class LogDirectory:
             return None
         self._forget(key)
         try:
-            await log.close_log()
+            await log.close()
         except OttlaError as error:
             # For example, the disk is full. The log will be opened as after a crash.
             self.failed[log.folder] = error
@@ -342,7 +340,7 @@ class LogDirectory:
             except OSError as error:
                 raise log.fence("copy", error) from error
             finally:
-                await log.close_log(clean=False)
+                await log.close(clean=False)
             target = self._free_name(identity.folder, key, TRUNCATED_SUFFIX)
             return await self._rename(folder, target)
         except BaseException:
@@ -355,6 +353,7 @@ class LogDirectory:
 
     async def rename_folder(self, folder: str, key: LogKey, suffix: str) -> str:
         """Rename a closed log's folder durably to a name that no log in use has. Raises LogOfflineError."""
+        assert key not in self.logs or self.logs[key].folder != folder, f"{folder} is still open"
         target = await self._rename(folder, self._free_name(folder, key, suffix))
         self.failed.pop(folder, None)
         return target
@@ -384,16 +383,17 @@ class LogDirectory:
         self.identities.pop(key, None)
 
     def _remove_later(self, folder: str) -> None:
+        assert folder.endswith(DELETED_SUFFIX), f"{folder} was not deleted"
         self._removals[folder] = None
-        self._removal_wanted.set()
+        self._removal_requested.set()
 
     async def run_removals(self) -> None:
         """Remove deleted logs until cancelled; run this in one supervised task. Files that can't be removed are listed
         in `failed` and tried again at the next start.
         """
         while True:
-            await self._removal_wanted.wait()
-            self._removal_wanted.clear()
+            await self._removal_requested.wait()
+            self._removal_requested.clear()
             while self._removals:
                 folder = next(iter(self._removals))
                 try:
@@ -402,7 +402,7 @@ class LogDirectory:
                     self.failed[folder] = LogOfflineError(f"{folder} can't be removed: {error}")
                 self._removals.pop(folder, None)
 
-    async def close_directory(self, *, clean: bool = True) -> None:
+    async def close(self, *, clean: bool = True) -> None:
         """Close every log and, if all succeeded, mark the shutdown as clean, so that the next start needs no
         recovery.
         """
@@ -421,32 +421,33 @@ class LogDirectory:
 
     async def _close_log(self, log: PartitionLog, clean: bool, slots: asyncio.Semaphore) -> bool:
         """Close a log. Returns whether the next start may trust it."""
-        good = clean and log.offline is None
+        is_clean = clean and log.offline is None
         async with slots:
             try:
-                await log.close_log(clean=clean)
+                await log.close(clean=clean)
             except OttlaError as error:
                 self.failed[log.folder] = error
-                good = False
-        return good
+                is_clean = False
+        return is_clean
 
 
-class _Begun(NamedTuple):
-    """A new log. file: its identity file; the log exists once that file has its final name on disk."""
+class _PendingLog(NamedTuple):
+    """A log that is being created."""
 
     key: LogKey
     log: PartitionLog
     file: DiskFile
+    """Its identity file. The log exists once that file has its final name on disk."""
 
-    def take_name(self, disk: Disk) -> None:
+    def publish_identity(self, disk: Disk) -> None:
         """Give the identity file its final name. Raises OSError."""
         disk.rename(self.file.path, f"{self.log.folder}/{IDENTITY_FILE}")
 
 
-def _outcome(made: _Begun | OttlaError) -> PartitionLog | OttlaError:
-    if isinstance(made, OttlaError):
-        return made
-    return made.log.offline or made.log
+def _outcome(creation: _PendingLog | OttlaError) -> PartitionLog | OttlaError:
+    if isinstance(creation, OttlaError):
+        return creation
+    return creation.log.offline or creation.log
 
 
 def decode_meta(payload: bytes) -> NodeMeta:

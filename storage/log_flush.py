@@ -8,9 +8,6 @@ from ottla.storage.segment_files import SegmentFiles
 class FlushTicket:
     """One sync of a log: the files to sync, and what is durable afterwards. `start_flush` creates it, and it must be
     passed exactly once to `complete` or `forget`.
-
-    files: those to sync, with their names. end_offset: everything before it is durable afterwards; a truncation lowers
-    it.
     """
 
     __slots__ = ("end_offset", "files", "segments")
@@ -18,7 +15,9 @@ class FlushTicket:
     def __init__(self, segments: list[Segment], end_offset: int) -> None:
         self.segments = segments
         self.files: list[DiskFile] = [segment.file for segment in segments]
+        """The files to sync, with their names."""
         self.end_offset = end_offset
+        """Everything before it is durable afterwards. A truncation lowers it."""
 
 
 class FlushState:
@@ -37,7 +36,7 @@ class FlushState:
     def dirty(self) -> bool:
         """Whether data or names wait for a sync."""
         last = self._segments[-1]
-        return self.synced_offset < last.end_offset or not last.named
+        return self.synced_offset < last.end_offset or not last.has_durable_name
 
     def start_flush(self) -> FlushTicket:
         """Return what may be synced now: everything up to the first segment whose predecessor is not durable yet."""
@@ -46,7 +45,7 @@ class FlushState:
             if segment.name.provisional:
                 segments, end = segments[:index], segment.base_offset
                 break
-        covered = [s for s in segments if s.end_offset > self.synced_offset or not s.named]
+        covered = [s for s in segments if s.end_offset > self.synced_offset or not s.has_durable_name]
         ticket = FlushTicket(covered, end)
         self._in_flight.append(ticket)
         return ticket
@@ -55,7 +54,7 @@ class FlushState:
         """Note that the sync succeeded. Raises OSError when the next segment can't be renamed."""
         self._in_flight.remove(ticket)
         for segment in ticket.segments:
-            segment.named = True
+            segment.has_durable_name = True
         self.synced_offset = max(self.synced_offset, ticket.end_offset)
         self.publish()
 
@@ -75,7 +74,7 @@ class FlushState:
         """Note that the log was emptied and continues at `offset`."""
         self.synced_offset = offset
 
-    def cut(self, offset: int) -> None:
+    def truncate(self, offset: int) -> None:
         """Note that the log was truncated to `offset`. Syncs in flight do not cover what is written there later."""
         self.synced_offset = min(self.synced_offset, offset)
         for ticket in self._in_flight:

@@ -38,10 +38,10 @@ class TimestampedOffset(NamedTuple):
     leader_epoch: int
 
 
-class _Found(NamedTuple):
+class _SearchResult(NamedTuple):
     """The result of a completed search."""
 
-    place: TimestampedOffset | None
+    record: TimestampedOffset | None
 
 
 Search = Callable[[], WithJobs[TimestampedOffset | None]]
@@ -132,16 +132,16 @@ async def _search(log: LogState, begin: Search) -> TimestampedOffset | None:
     """Run a search in steps; start over if segments were truncated, compacted or deleted in the meantime."""
     while True:
         try:
-            found = await run_steps_in_turn(_to_the_end(begin()), log.unchanged())
+            result = await run_steps_in_turn(_with_result(begin()), log.unchanged())
         except READ_ERRORS as error:
             raise log.failed("read", error) from error
-        if found is not None:
-            return found.place
+        if result is not None:
+            return result.record
 
 
-def _to_the_end(steps: WithJobs[TimestampedOffset | None]) -> WithJobs[_Found]:
-    place = yield from steps
-    return _Found(place)
+def _with_result(steps: WithJobs[TimestampedOffset | None]) -> WithJobs[_SearchResult]:
+    record = yield from steps
+    return _SearchResult(record)
 
 
 def _first_at_or_after(log: LogState, timestamp_ms: int, end_offset: int) -> WithJobs[TimestampedOffset | None]:

@@ -19,41 +19,39 @@ INDEXES_WORTH_SAVING_BYTES = 1024 * 1024
 
 
 class LogMaintenance:
-    """Does the maintenance work that waits for the disk: one checkpoint, deletion or replacement at a time.
-
-    saved: the checkpoint that is on the disk.
-    """
+    """Does the maintenance work that waits for the disk: one checkpoint, deletion or replacement at a time."""
 
     def __init__(self, log: LogState, saved: LogCheckpoint | None) -> None:
         self._log = log
         self._saved = saved
-        self.turn = asyncio.Lock()
+        """The checkpoint that is on the disk."""
+        self.lock = asyncio.Lock()
 
     async def checkpoint(self, *, closing: bool = False) -> None:
         """Sync the log and write its checkpoint."""
-        async with self.turn:
+        async with self.lock:
             await self._checkpoint(closing=closing)
 
     async def _checkpoint(self, *, closing: bool) -> None:
         log = self._log
         while True:
-            cuts, facts = log.cuts, _facts(log)
-            await _make_durable(log, facts.recovery_point)
-            if log.cuts == cuts:
+            truncations, content = log.truncations, _checkpoint_of(log)
+            await _make_durable(log, content.recovery_point)
+            if log.truncations == truncations:
                 break
-            # The log was truncated, so the collected facts are no longer true.
+            # The log was truncated, so the checkpoint's content is no longer true.
         try:
             await log.files.lost_end.make_durable()
             for segment in list(log.segments[:-1]):
-                await _settle(log, segment)
+                await _save_side_files(log, segment)
             # Release 0.1.0 would continue the index of a segment with gaps, but without the entries for them.
             if closing and log.active.size >= INDEXES_WORTH_SAVING_BYTES and not log.active.name.gaps:
                 await log.active.save_indexes()
-            if facts != self._saved:
-                await log_checkpoint.save(log.disk, log.folder, facts)
-                self._saved = facts
+            if content != self._saved:
+                await log_checkpoint.save(log.disk, log.folder, content)
+                self._saved = content
             # After another truncation, a void segment's name may be the only record of where the log starts.
-            if log.cuts == cuts:
+            if log.truncations == truncations:
                 await _remove_void(log)
         except OSError as error:
             raise log.failed("maintain", error) from error
@@ -61,7 +59,7 @@ class LogMaintenance:
     def checkpoint_is_due(self, now_ms: int) -> bool:
         """Return whether a checkpoint should be written now."""
         log, saved = self._log, self._saved
-        settled = all(segment.settled for segment in log.segments[:-1])
+        has_side_files = all(segment.has_side_files for segment in log.segments[:-1])
         start = 0 if saved is None else saved.local_start_offset
         if _damaged_sequences(log) != (() if saved is None else saved.damaged_segments):
             return True
@@ -73,7 +71,7 @@ class LogMaintenance:
             log.log_end_offset - 1
         ):
             return True
-        return not settled or start != log.local_start_offset or append_times.unnoted(log.active, saved, now_ms)
+        return not has_side_files or start != log.local_start_offset or append_times.needs_checkpoint(log.active, saved, now_ms)
 
     def has_noted(self, segment: Segment) -> bool:
         """Return whether the checkpoint on the disk is newer than a segment. At a start, newer segments count as
@@ -83,25 +81,27 @@ class LogMaintenance:
 
     async def delete_expired(self, now_ms: int, high_watermark: int) -> int:
         """Delete expired segments; returns how many. The new log start is durable before the first file is removed."""
-        found = expired_segments(self._log, now_ms, high_watermark)
-        if found:
-            async with self.turn:
-                await self._delete(found)
-        return len(found)
+        segments = expired_segments(self._log, now_ms, high_watermark)
+        if segments:
+            async with self.lock:
+                await self._delete(segments)
+        return len(segments)
 
     async def _delete(self, segments: Sequence[Segment]) -> None:
         log = self._log
-        doomed = [segment for segment in segments if segment in log.segments[:-1]]
-        if not doomed:
+        oldest = [segment for segment in segments if segment in log.segments[:-1]]
+        if not oldest:
             return
-        assert doomed == log.segments[: len(doomed)], "only the oldest segments may be deleted"
-        log.advance_local_start(max(log.local_start_offset, doomed[-1].end_offset))
+        assert oldest == log.segments[: len(oldest)], "only the oldest segments may be deleted"
+        log.advance_local_start(max(log.local_start_offset, oldest[-1].end_offset))
         await self._checkpoint(closing=False)
-        if log.segments[: len(doomed)] != doomed:
+        if log.segments[: len(oldest)] != oldest:
             return
-        log.drop_oldest(len(doomed))
+        assert self._saved is not None
+        assert self._saved.local_start_offset >= oldest[-1].end_offset, f"the start of {log.folder} is not durable"
+        log.drop_oldest(len(oldest))
         try:
-            for segment in doomed:
+            for segment in oldest:
                 segment.file.close()
                 await log.files.remove(segment.name)
         except OSError as error:
@@ -114,34 +114,37 @@ class LogMaintenance:
             await self.checkpoint()
 
     async def replace(
-        self, old: Sequence[Segment], fresh: Segment, still_good: Callable[[], bool], *, is_purge: bool = False
+        self, old: Sequence[Segment], rewritten: Segment, is_valid: Callable[[], bool], *, is_purge: bool = False
     ) -> bool:
         """Replace old segments with a rewritten, synced segment whose name makes them void.
 
-        Returns False, without a change, if `still_good` says that the log has changed since it was rewritten. Raises
+        Returns False, without a change, if `is_valid` says that the log has changed since it was rewritten. Raises
         LogDamagedError, OSError.
         """
         log = self._log
-        async with self.turn:
-            if not still_good():
+        async with self.lock:
+            if not is_valid():
                 return False
             # The side files are written before the data file gets its name: else a crash would reset the append times
             # and lose producer states.
             producers = snapshot_of(old[0])
-            fresh.snapshot = producers.encode(log.metadata_level) if producers is not None else None
-            _take_times(fresh, old)
-            await fresh.save_indexes()
-            await save_snapshot(log.disk, fresh)
-            fresh.settled = True
-            if not still_good():
-                await log.files.remove(fresh.name)
+            rewritten.snapshot = producers.encode(log.metadata_level) if producers is not None else None
+            _copy_times(rewritten, old)
+            await rewritten.save_indexes()
+            await save_snapshot(log.disk, rewritten)
+            rewritten.has_side_files = True
+            if not is_valid():
+                await log.files.remove(rewritten.name)
                 return False
             # There is no await from here to the swap, so no read or truncation can come between.
-            log.files.name_rewritten(fresh)
-            _take_times(fresh, old)
-            log.replace(old, fresh, is_purge=is_purge)
+            assert (rewritten.base_offset, rewritten.end_offset) == (old[0].base_offset, old[-1].end_offset), (
+                f"{rewritten.path} ends at {rewritten.end_offset}, and does not cover the segments that it replaces"
+            )
+            log.files.name_rewritten(rewritten)
+            _copy_times(rewritten, old)
+            log.replace(old, rewritten, is_purge=is_purge)
             await log.disk.sync_folder(log.folder)
-            fresh.named = True
+            rewritten.has_durable_name = True
             await _remove_void(log)
         return True
 
@@ -186,11 +189,11 @@ def correct_times(log: LogState, first_ms: int, last_ms: int, by_ms: int) -> Non
             segment.created_ms += by_ms
         if first_ms <= segment.last_append_ms <= last_ms:
             segment.last_append_ms += by_ms
-            segment.settled = False
+            segment.has_side_files = False
     log.producers.correct_times(first_ms, last_ms, by_ms)
 
 
-def _facts(log: LogState) -> LogCheckpoint:
+def _checkpoint_of(log: LogState) -> LogCheckpoint:
     active = log.active
     return LogCheckpoint(
         local_start_offset=log.local_start_offset,
@@ -236,40 +239,41 @@ async def _make_durable(log: LogState, offset: int) -> None:
             log.abandon_flush(ticket)
             raise
         log.complete_flush(ticket)
-        if flushed.synced_offset >= offset and log.active.named:
+        if flushed.synced_offset >= offset and log.active.has_durable_name:
             return
 
 
-async def _settle(log: LogState, segment: Segment) -> None:
+async def _save_side_files(log: LogState, segment: Segment) -> None:
     """Write the indexes and the snapshot of a closed segment, and release them from memory if they are unused."""
-    if not segment.settled:
+    if not segment.has_side_files:
         try:
             await segment.save_indexes()
         except SegmentDamagedError:
             # The repair needs this checkpoint.
             log.damage.suspect(segment)
         await save_snapshot(segment.disk, segment)
-        segment.settled = True
-    if not segment.touched:
+        segment.has_side_files = True
+    if not segment.was_read:
         segment.release_indexes()
-    segment.touched = False
+    segment.was_read = False
 
 
-def _take_times(fresh: Segment, old: Sequence[Segment]) -> None:
+def _copy_times(rewritten: Segment, old: Sequence[Segment]) -> None:
     """Copy the append times. `correct_times` may change them while `replace` waits for the disk; they are then written
     again.
     """
     times = old[0].created_ms, max(segment.last_append_ms for segment in old)
-    if times != (fresh.created_ms, fresh.last_append_ms):
-        fresh.created_ms, fresh.last_append_ms = times
-        fresh.settled = False
+    if times != (rewritten.created_ms, rewritten.last_append_ms):
+        rewritten.created_ms, rewritten.last_append_ms = times
+        rewritten.has_side_files = False
 
 
 async def _remove_void(log: LogState) -> None:
     """Remove the files that a truncation or a compaction made void, once the segment name that does so is durable."""
-    if not all(segment.named for segment in log.segments):
+    if not all(segment.has_durable_name for segment in log.segments):
         return
+    assert log.files.void.isdisjoint(segment.name for segment in log.segments), f"{log.folder} uses a void segment"
     await log.files.remove_void()
     for segment, following in pairwise(log.segments):
-        if segment.file.size > segment.size and following.named:
+        if segment.file.size > segment.size and following.has_durable_name:
             segment.file.truncate(segment.size)

@@ -32,14 +32,13 @@ from ottla.storage.work_steps import run_steps
 
 
 class RecoveredLog(NamedTuple):
-    """An opened log.
-
-    saved: the checkpoint that is on the disk. notes: messages for the operator (such as a truncated tail).
-    """
+    """An opened log."""
 
     state: LogState
     saved: LogCheckpoint | None = None
+    """The checkpoint that is on the disk."""
     notes: Sequence[str] = ()
+    """Messages for the operator, such as about a truncated tail."""
 
 
 class _Recovery(msgspec.Struct):
@@ -53,9 +52,9 @@ class _Recovery(msgspec.Struct):
     has_lost_checkpoint: bool = False
     recovery_point: int = 0
     sequence: int = 0
-    """That of the newest segment that the log ever had."""
+    """The sequence of the newest segment that the log ever had."""
     epochs: LeaderEpochs = msgspec.field(default_factory=LeaderEpochs)
-    """Those of the checkpoint."""
+    """The leader epochs of the checkpoint."""
     dropped: bool = False
     """Whether a lost end, or segments after a lost tail, were dropped. A new segment must then begin before any
     append. Otherwise the next start might find the dropped bytes and take them for a continuation.
@@ -88,8 +87,8 @@ def begin(disk: Disk, folder: str, config: LogConfig, start_offset: int, *, now_
         disk.make_folder(folder)
         segment = files.create_segment(name, config.index_interval_bytes, now_ms)
     except OSError as error:
-        short = shortage(f"create {folder}", error)
-        raise short or LogOfflineError(f"{folder} cannot be created: {error}") from error
+        disk_full = shortage(f"create {folder}", error)
+        raise disk_full or LogOfflineError(f"{folder} cannot be created: {error}") from error
     if segment.file.size:
         segment.file.close()
         raise LogOfflineError(
@@ -122,7 +121,7 @@ def recover(disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: 
         raise LogDamagedError(f"{folder} ends at offset {end}, before its start {log_start}: use the other replicas")
     unclean = not clean or end != run.recovery_point
     for segment in segments:
-        segment.named = not unclean
+        segment.has_durable_name = not unclean
     epochs, producers = _rebuild(run, segments)
     epochs.truncate_from_start(log_start)
     append_times.set_creation_times(segments, saved, now_ms)
@@ -222,7 +221,7 @@ def _open_segments(run: _Recovery, live: list[SegmentName], *, clean: bool) -> l
         segments.append(segment)
         tail = _load(run, segment, following, clean=clean)
         if following is not None and segment.end_offset == following.base_offset:
-            if segment.settled:
+            if segment.has_side_files:
                 segment.release_indexes()
             continue
         _handle_end(run, segment, tail)
@@ -250,7 +249,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     is_trusted = is_trusted and saved is not None and name.sequence not in saved.damaged_segments
     if is_trusted and indexes is not None and indexes.end_offset == end and indexes.size <= size:
         segment.use_saved(indexes)
-        segment.settled = following is not None
+        segment.has_side_files = following is not None
         return None
     is_closed = following is not None and not following.provisional
     tail = _rescan(run, segment, end if is_closed else None)
@@ -261,7 +260,7 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     if indexes is not None and following is not None and indexes.end_offset >= end:
         segment.last_append_ms = indexes.last_append_ms
     else:
-        segment.last_append_ms = run.now_ms if segment.damage else append_times.of_rescanned(segment, saved, run.now_ms)
+        segment.last_append_ms = run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
     return tail
 
 
@@ -276,7 +275,7 @@ def _checkpoint_in(run: _Recovery, segment: Segment) -> tuple[int, int]:
 def _rescan(run: _Recovery, segment: Segment, end_offset: int | None) -> DamagedRange | None:
     file, checkpoint = segment.file, _checkpoint_in(run, segment)
     span = segment.span(run.epoch_at)._replace(end_offset=end_offset, stop=file.size, checkpoint=checkpoint)
-    segment.settled = False
+    segment.has_side_files = False
     return run_steps(segment.rescan(file.read, span))
 
 
@@ -288,7 +287,7 @@ def _report_damage(run: _Recovery, segment: Segment) -> None:
 
 
 def _handle_end(run: _Recovery, segment: Segment, tail: DamagedRange | None) -> None:
-    """Truncate a torn tail, or note that the log's end is lost. tail: the damage after the last intact batch."""
+    """Truncate a torn tail, or note that the log's end is lost. `tail` is the damage after the last intact batch."""
     end, size, saved = segment.end_offset, segment.file.size, run.saved
     where = f"{segment.path} ends at offset {end}"
     if tail is not None:

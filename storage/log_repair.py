@@ -91,7 +91,7 @@ class LogRepair:
     async def check_segments(self, reserve_bytes: int) -> None:
         """Find the damaged ranges of suspect segments, and read again what the disk could not read."""
         log = self._log
-        async with self._compactor.turn:
+        async with self._compactor.lock:
             if log.active in log.damage.segments(log.local_start_offset):
                 log.roll(log.clock_ms)
             for segment in log.damage.segments(log.local_start_offset):
@@ -100,13 +100,13 @@ class LogRepair:
 
     async def _check(self, job: "_Job", reserve_bytes: int) -> None:
         log, segment = self._log, job.segment
-        if not segment.settled:
+        if not segment.has_side_files:
             # It saves the offset index, which the check needs, and the suspicion for the next start.
             await self._maintenance.checkpoint()
         twin = segment.twin()
         with job.reading() as read:
             await job.in_background(twin.rescan(read, segment.span(log.epochs.merged(()).epoch_at)))
-        async with self._maintenance.turn:
+        async with self._maintenance.lock:
             job.require_valid()
             segment.take_over(twin)
             if not job.is_removed:
@@ -118,10 +118,10 @@ class LogRepair:
     async def repair_segment(self, offset: int, copies: Copies, reserve_bytes: int, accepted: range = range(0)) -> None:
         """Replace the checked segment that contains `offset`. Also raises UnusableCopyError and the errors of `copies`.
 
-        reserve_bytes: the disk space that must stay free. accepted: offsets that are given up if there is no copy.
+        `reserve_bytes` of the disk must stay free. The `accepted` offsets are given up if there is no copy.
         """
         log = self._log
-        async with self._compactor.turn:
+        async with self._compactor.lock:
             segment = log.segments[log.segment_index(offset)]
             if not segment.damage or log.damage.is_suspect(segment) or segment is log.active:
                 raise LogChangedError(f"{segment.path} has changed since it was checked")
@@ -134,7 +134,7 @@ class LogRepair:
         log, offset = self._log, self._log.damage.incomplete_from
         if offset is None or any(offsets.stop > offset for offsets in self.damaged_offsets()):
             return
-        async with self._compactor.turn, self._maintenance.turn:
+        async with self._compactor.lock, self._maintenance.lock:
             unchanged = log.unchanged()
             try:
                 await run_steps_in_turn(_replay_from(log, offset), lambda: unchanged() and not self._compactor.is_over)
@@ -150,13 +150,13 @@ class _Job:
         self.log = log
         self.segment = segment
         self._compactor = compactor
-        self._cuts = log.cuts
+        self._truncations = log.truncations
 
     def is_valid(self) -> bool:
         """Return whether the work may continue."""
         log = self.log
         is_present = log.segments[log.segment_index(self.segment.base_offset)] is self.segment
-        return is_present and log.cuts == self._cuts and not self._compactor.is_over
+        return is_present and log.truncations == self._truncations and not self._compactor.is_over
 
     def require_valid(self) -> None:
         """Raise LogChangedError unless the work may continue."""
@@ -208,17 +208,17 @@ class _Rewrite:
         with self._job.reading() as read:
             self._require_room(old.size)
             name = old.name._replace(revision=old.name.revision + 1)
-            fresh = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
+            rewritten = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
             try:
-                repaired = await self._write(fresh.file, read)
-                fresh.name = name._replace(gaps=repaired.has_gaps)
+                repaired = await self._write(rewritten.file, read)
+                rewritten.name = name._replace(gaps=repaired.has_gaps)
                 # A crash may have left side files of this name.
-                await log.files.remove(fresh.name)
-                await self._read_back(fresh, repaired)
-                await self._swap(fresh, repaired)
+                await log.files.remove(rewritten.name)
+                await self._read_back(rewritten, repaired)
+                await self._swap(rewritten, repaired)
             finally:
-                if fresh not in log.segments:
-                    await log.files.abandon_rewritten(fresh)
+                if rewritten not in log.segments:
+                    await log.files.abandon_rewritten(rewritten)
 
     def _require_room(self, size_bytes: int) -> None:
         if (missing := size_bytes + self._reserve_bytes - self._log.disk.free_bytes()) > 0:
@@ -258,19 +258,19 @@ class _Rewrite:
                 await self._job.in_background(copy_pages(read, damaged.position, damaged.stop, target))
                 await log.disk.sync([target])
 
-    async def _read_back(self, fresh: Segment, repaired: RepairedFile) -> None:
+    async def _read_back(self, rewritten: Segment, repaired: RepairedFile) -> None:
         """Build the new segment's indexes from what the device returns."""
         log = self._log
-        span = fresh.span(repaired.corrected(log.epochs).epoch_at)
-        span = span._replace(end_offset=self._old.end_offset, stop=fresh.file.size)
-        with _closing(log.disk.open(fresh.file.path)) as file:
-            await self._job.in_background(fresh.rescan(file.read_uncached, span))
-        damaged_bytes = sum(damaged.stop - damaged.position for damaged in fresh.damage)
+        span = rewritten.span(repaired.corrected(log.epochs).epoch_at)
+        span = span._replace(end_offset=self._old.end_offset, stop=rewritten.file.size)
+        with _closing(log.disk.open(rewritten.file.path)) as file:
+            await self._job.in_background(rewritten.rescan(file.read_uncached, span))
+        damaged_bytes = sum(damaged.stop - damaged.position for damaged in rewritten.damage)
         if damaged_bytes != repaired.invalid_bytes:
             log.damage.suspect(self._old)
             raise LogDamagedError(f"the repaired copy of {self._old.path} is damaged, too: check this node's disk")
 
-    async def _swap(self, fresh: Segment, repaired: RepairedFile) -> None:
+    async def _swap(self, rewritten: Segment, repaired: RepairedFile) -> None:
         log, old = self._log, self._old
         if old.damage:
             log.prepare_for_copies(old.damage[0].start_offset, repaired.corrected(log.epochs))
@@ -279,7 +279,7 @@ class _Rewrite:
         if is_purge:
             await self._maintenance.raise_purged_offset(self._accepted.stop)
         await self._maintenance.checkpoint()
-        if not await self._maintenance.replace([old], fresh, self._job.is_valid, is_purge=is_purge):
+        if not await self._maintenance.replace([old], rewritten, self._job.is_valid, is_purge=is_purge):
             self._job.require_valid()
 
 
@@ -296,12 +296,12 @@ async def _no_copies(offsets: range) -> AsyncIterator[Buffer | range]:
         yield offsets
 
 
-def _check_part(results: CheckResults, enough: int, size: int) -> Steps[int | None]:
-    """Check the batches up to the position `enough`. Returns the position reached, or None for damage."""
+def _check_part(results: CheckResults, part_end: int, size: int) -> Steps[int | None]:
+    """Check the batches up to the position `part_end`. Returns the position reached, or None for damage."""
     for result in results:
         if isinstance(result, DamagedRange):
             return None
-        if result is not None and result.position >= enough:
+        if result is not None and result.position >= part_end:
             return result.position
         yield
     return size

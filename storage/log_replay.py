@@ -1,6 +1,7 @@
 """Rebuilds producer states and leader epochs from the log after a restart or a truncation."""
 
-from collections.abc import Sequence
+from typing import TypeVar
+from collections.abc import Callable, Sequence
 from functools import partial
 
 import msgspec
@@ -15,6 +16,8 @@ from ottla.storage.producers.producer_state import ProducerStates, open_transact
 from ottla.storage.segment import Segment
 from ottla.storage.segment_check import DamagedRange
 from ottla.storage.work_steps import BATCHES_PER_STEP, Steps
+
+T = TypeVar("T")
 
 
 def replay(
@@ -61,9 +64,9 @@ def producers_at(segments: Sequence[Segment], offset: int, now_ms: int) -> Steps
     producers, start = ProducerStates(), segments[0].base_offset
     for segment in reversed(segments):
         if segment.base_offset <= offset:
-            found = snapshot_of(segment)
-            if found is not None:
-                producers, start = found, segment.base_offset
+            snapshot = snapshot_of(segment)
+            if snapshot is not None:
+                producers, start = snapshot, segment.base_offset
                 break
     yield from replay(segments, start, offset, producers, None, now_ms)
     return producers
@@ -73,12 +76,8 @@ def snapshot_of(segment: Segment) -> ProducerStates | None:
     """Return the producers as of the segment's base offset, if there is a readable snapshot."""
     if segment.snapshot is not None:
         return ProducerStates.decode(segment.snapshot)
-    try:
-        found = checkpoint.read(segment.disk, f"{segment.stem}.snapshot")
-        return ProducerStates.decode(found[1]) if found is not None else None
-    except (UnreadableFileError, msgspec.DecodeError):
-        # An older snapshot and more of the log give the same state.
-        return None
+    # Without it, an older snapshot and more of the log give the same state.
+    return _load_snapshot(segment.disk, segment.stem, ProducerStates.decode)
 
 
 def open_transactions_before(segment: Segment, reads: DiskReads) -> dict[int, int] | None:
@@ -87,13 +86,15 @@ def open_transactions_before(segment: Segment, reads: DiskReads) -> dict[int, in
         return open_transactions_in(segment.snapshot)
     if not segment.base_offset:
         return {}
-    return reads.from_thread(segment, "snapshot", partial(_load_open_transactions, segment.disk, segment.stem))
+    load = partial(_load_snapshot, segment.disk, segment.stem, open_transactions_in)
+    return reads.from_thread(segment, "snapshot", load)
 
 
-def _load_open_transactions(disk: Disk, stem: str) -> dict[int, int] | None:
+def _load_snapshot(disk: Disk, stem: str, decode: Callable[[bytes], T]) -> T | None:
+    """Read and decode a snapshot file. Returns None if it is missing or damaged; raises UnknownFormatError."""
     try:
         saved = checkpoint.read(disk, f"{stem}.snapshot")
-        return None if saved is None else open_transactions_in(saved[1])
+        return None if saved is None else decode(saved[1])
     except (UnreadableFileError, msgspec.DecodeError):
         return None
 

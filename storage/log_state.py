@@ -26,7 +26,7 @@ from ottla.storage.segment_name import SegmentName
 _base_offset = attrgetter("base_offset")
 
 
-class ShownOffsets(Protocol):
+class PublishedOffsets(Protocol):
     """Has a log's start and end as attributes that only `LogState` writes.
 
     They are read several times for each append and fetch, and a property would take ten times as long.
@@ -40,10 +40,10 @@ class LogState:
     """Owns the fields of one log: nothing else writes them."""
 
     __slots__ = (
-        "_shown",
+        "_published",
         "clock_ms",
         "config",
-        "cuts",
+        "truncations",
         "damage",
         "disk",
         "epochs",
@@ -84,8 +84,8 @@ class LogState:
         self.segments = segments
         """Never empty, and ordered by base offset. Only the last one accepts appends."""
         self.sequence = sequence
-        """That of the newest segment. It only grows."""
-        self.cuts = 0
+        """The sequence of the newest segment. It only grows."""
+        self.truncations = 0
         """The number of truncations. Only a truncation lowers an offset."""
         self.metadata_level = config.metadata_level
         self.damage = LogDamage()
@@ -105,20 +105,20 @@ class LogState:
         """The last wall-clock time that was passed to this log."""
         self.offline: LogOfflineError | None = None
         """The error that fenced the log. It stays until the log is opened again (KAFKA-10778)."""
-        self._shown: ShownOffsets | None = None
+        self._published: PublishedOffsets | None = None
 
-    def show_in(self, shown: ShownOffsets) -> None:
-        """Keep the offsets in `shown` equal to those here."""
-        self._shown = shown
-        self._show()
+    def publish_offsets_to(self, published: PublishedOffsets) -> None:
+        """Keep the offsets in `published` equal to those here."""
+        self._published = published
+        self._publish_offsets()
 
-    def _show(self) -> None:
+    def _publish_offsets(self) -> None:
         """Update the published offsets. Every method that moves the log's start or end calls this last."""
         assert self.local_start_offset <= self.log_end_offset, f"{self.folder} starts after its end"
         assert self.flush_state.synced_offset <= self.log_end_offset, f"{self.folder} is synced beyond its end"
-        if self._shown is not None:
-            self._shown.local_start_offset = self.local_start_offset
-            self._shown.log_end_offset = self.log_end_offset
+        if self._published is not None:
+            self._published.local_start_offset = self.local_start_offset
+            self._published.log_end_offset = self.log_end_offset
 
     @property
     def active(self) -> Segment:
@@ -140,8 +140,8 @@ class LogState:
         """Return a function that checks whether the present segments are still in the log and not truncated, so that
         data read from them is still valid.
         """
-        cuts, segments = self.cuts, list(self.segments)
-        return lambda: (self.cuts, self.segments[: len(segments)]) == (cuts, segments)
+        truncations, segments = self.truncations, list(self.segments)
+        return lambda: (self.truncations, self.segments[: len(segments)]) == (truncations, segments)
 
     def reconfigure(self, config: LogConfig) -> None:
         """Continue with other settings."""
@@ -185,7 +185,7 @@ class LogState:
             reason = f"{self.folder} is damaged at offset {offset}, so its producers and leader epochs are not known"
             raise self.failed("read", SegmentDamagedError(reason))
 
-    def close_log_files(self) -> None:
+    def close(self) -> None:
         """Close the files; the log accepts no further operations."""
         for segment in self.segments:
             segment.file.close()
@@ -195,10 +195,12 @@ class LogState:
     # Appending.
 
     def append(self, data: Buffer, placed: list[Placed], now_ms: int, begun_ms: int, *, gaps: bool = False) -> None:
-        """Append batches that have their offsets. begun_ms: when their leader created the segment that contains them.
+        """Append batches that have their offsets. Raises DiskFullError, LogOfflineError.
 
-        gaps: offsets are missing before or between them. Raises DiskFullError, LogOfflineError.
+        `begun_ms` is when their leader created the segment that contains them. `gaps` says that offsets are missing
+        before or between them.
         """
+        assert placed[0][1] >= self.log_end_offset, f"{self.folder} has offset {placed[0][1]} already"
         active = self.segments[-1]
         if active.file.size < active.size:
             self.damage.suspect(active)
@@ -213,7 +215,7 @@ class LogState:
             raise self.failed("append to", error) from error
         active.last_append_ms = now_ms
         self.log_end_offset = placed[-1][2] + 1
-        self._show()
+        self._publish_offsets()
 
     def _is_full(self, size: int, last_offset: int, now_ms: int) -> bool:
         active, config = self.segments[-1], self.config
@@ -226,7 +228,7 @@ class LogState:
         )
 
     def roll(self, now_ms: int, *, gaps: bool = False) -> Segment:
-        """Begin a new segment at the log end. gaps: offsets may be missing in it.
+        """Begin a new segment at the log end. With `gaps`, offsets may be missing in it.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -248,24 +250,26 @@ class LogState:
 
     # Truncation.
 
-    def cut(self, index: int, end: int, newest: tuple[int, int], producers: ProducerStates) -> None:
-        """Truncate the log to `end`, within the segment at `index`. newest: as in Segment.cut. producers: those as of
-        `end`.
+    def truncate(self, index: int, end: int, newest: tuple[int, int], producers: ProducerStates) -> None:
+        """Truncate the log to `end`, within the segment at `index`.
 
-        Raises LogDamagedError, DiskFullError, LogOfflineError, OSError.
+        `newest` is the result of `Segment.newest_before`, and `producers` are those as of `end`. Raises
+        LogDamagedError, DiskFullError, LogOfflineError, OSError.
         """
         segment = self.segments[index]
+        assert self.local_start_offset <= end < self.log_end_offset, f"{self.folder} cannot be truncated to {end}"
+        assert segment.base_offset <= end, f"offset {end} is before {segment.path}"
         # These may have to be read. Nothing may fail once the new segment exists.
         segment.transactions()
         self._begin_segment(end, self.clock_ms, resets=False)
-        segment.cut(end, newest, producers.transactions.first_offsets)
+        segment.truncate(end, newest, producers.transactions.first_offsets)
         if not self.damage.is_suspect(segment):
             self.damage.note_check(segment)
         self._drop(index if end == segment.base_offset else index + 1)
         self._ends_at(end, producers)
 
     def truncate_fully_and_start_at(self, offset: int, producers: ProducerStates | None = None) -> None:
-        """Remove everything and continue, empty, at `offset`. producers: those of records before it.
+        """Remove everything and continue, empty, at `offset`. `producers` are those of the records before it.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -287,15 +291,15 @@ class LogState:
         del self.segments[first:-1]
 
     def _ends_at(self, offset: int, producers: ProducerStates) -> None:
-        self.cuts += 1
+        self.truncations += 1
         self.log_end_offset = offset
-        self.flush_state.cut(offset)
+        self.flush_state.truncate(offset)
         self.epochs.truncate_from_end(offset)
         self.first_dirty_offset = min(self.first_dirty_offset, offset)
         self.producers = producers
         self.active.snapshot = producers.encode(self.metadata_level) if len(producers) else None
         self.damage.note_skipped(producers.skipped, self.local_start_offset)
-        self._show()
+        self._publish_offsets()
         self.forget_lost_end()
 
     def forget_lost_end(self) -> None:
@@ -320,11 +324,12 @@ class LogState:
         self.local_start_offset = offset
         self.epochs.truncate_from_start(offset)
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
-        self._show()
+        self._publish_offsets()
         return True
 
     def drop_oldest(self, count: int) -> None:
         """Remove the oldest `count` segments, which must be before the log's start; the caller removes their files."""
+        assert 0 < count < len(self.segments), f"{self.folder} cannot lose {count} of {len(self.segments)} segments"
         assert self.segments[count - 1].end_offset <= self.local_start_offset, f"{self.folder} would lose records"
         for segment in self.segments[:count]:
             self.damage.forget(segment)
@@ -332,12 +337,13 @@ class LogState:
 
     # Compaction.
 
-    def replace(self, old: Sequence[Segment], fresh: Segment, *, is_purge: bool = False) -> None:
+    def replace(self, old: Sequence[Segment], rewritten: Segment, *, is_purge: bool = False) -> None:
         """Replace adjacent segments with one rewritten segment, whose name makes them void."""
         self.purges += is_purge
         begin = self.segments.index(old[0])
-        self.segments[begin : begin + len(old)] = [fresh]
-        self.damage.note_check(fresh)
+        assert self.segments[:-1][begin : begin + len(old)] == list(old), "only adjacent closed segments are replaced"
+        self.segments[begin : begin + len(old)] = [rewritten]
+        self.damage.note_check(rewritten)
         for segment in old:
             self.damage.forget(segment)
             segment.file.close()
@@ -349,6 +355,7 @@ class LogState:
 
     def compacted_to(self, offset: int) -> None:
         """Note that compaction has processed everything before `offset`."""
+        assert offset <= self.log_end_offset, f"{self.folder} would be compacted beyond its end"
         self.first_dirty_offset = max(self.first_dirty_offset, offset)
 
     # Repair.
@@ -367,16 +374,16 @@ class LogState:
                 self.damage.note_skipped([range(offset, self.log_end_offset)], self.local_start_offset)
 
     def prepare_for_copies(self, offset: int, epochs: LeaderEpochs) -> None:
-        """Prepare for another replica's batches from `offset` on, which may not be compacted. epochs: with theirs."""
+        """Prepare for another replica's batches from `offset` on, which may not be compacted. `epochs` has theirs."""
         self.first_dirty_offset = max(self.local_start_offset, min(self.first_dirty_offset, offset))
         self.epochs = epochs
         epochs.truncate_from_start(self.local_start_offset)
 
     def complete_producers(self, producers: ProducerStates, snapshots: Mapping[Segment, bytes]) -> None:
-        """Continue with producer states that were rebuilt after a repair. snapshots: as of each segment's start."""
+        """Continue with the producer states that were rebuilt after a repair, and with each segment's new snapshot."""
         self.producers = producers
         for segment, snapshot in snapshots.items():
-            segment.snapshot, segment.settled = snapshot, False
+            segment.snapshot, segment.has_side_files = snapshot, False
         self.damage.incomplete_from = None
         self.damage.note_skipped(producers.skipped, self.local_start_offset)
 

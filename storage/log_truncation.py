@@ -10,18 +10,16 @@ from ottla.storage.work_steps import Steps, run_steps, run_steps_in_turn
 
 
 class TruncationPlan(NamedTuple):
-    """The facts that a truncation to `end` needs; valid while the log's `cuts` is unchanged.
-
-    newest: the last segment's largest timestamp after the truncation, and the offset of its batch.
-    """
+    """The facts that a truncation to `end` needs; valid while the log's `truncations` is unchanged."""
 
     end: int
-    cuts: int
+    truncations: int
     producers: ProducerStates
     newest: tuple[int, int]
+    """The last segment's largest timestamp after the truncation, and the offset of its batch."""
 
 
-def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> None:
+def truncate_to(log: LogState, offset: int, plan: TruncationPlan | None) -> None:
     """Remove everything at or after `offset`, as PartitionLog.truncate_to describes."""
     log.check_online()
     start = log.local_start_offset
@@ -31,35 +29,35 @@ def truncate_to(log: LogState, offset: int, known: TruncationPlan | None) -> Non
     if offset >= log.log_end_offset:
         log.epochs.truncate_from_end(offset)
         return
-    keep = log.segment_index(offset)
+    index = log.segment_index(offset)
     try:
-        end = log.segments[keep].cut_point(offset)[0]
+        end = log.segments[index].truncation_point(offset)[0]
         if end < start:
             # The batch that spans the log's start is removed, so nothing is left.
             log.truncate_fully_and_start_at(start, log.producers.before(start))
             return
-        if known is None or (known.end, known.cuts) != (end, log.cuts):
+        if plan is None or (plan.end, plan.truncations) != (end, log.truncations):
             # The producer states must be known before the segment is truncated.
-            known = run_steps(_cut_facts(log, offset))
-        log.cut(keep, end, known.newest, known.producers)
+            plan = run_steps(_plan(log, offset))
+        log.truncate(index, end, plan.newest, plan.producers)
     except READ_ERRORS as error:
         raise log.failed("read", error) from error
 
 
 async def plan_truncation(log: LogState, offset: int) -> TruncationPlan | None:
-    """Read in steps what `truncate_to` needs, as PartitionLog.before_cut describes."""
+    """Read in steps what `truncate_to` needs, as PartitionLog.plan_truncation describes."""
     if not log.local_start_offset <= offset < log.log_end_offset:
         return None
     try:
-        return await run_steps_in_turn(_cut_facts(log, offset), log.unchanged())
+        return await run_steps_in_turn(_plan(log, offset), log.unchanged())
     except READ_ERRORS as error:
         raise log.failed("read", error) from error
 
 
-def _cut_facts(log: LogState, offset: int) -> Steps[TruncationPlan]:
+def _plan(log: LogState, offset: int) -> Steps[TruncationPlan]:
     segment = log.segments[log.segment_index(offset)]
-    end, cuts, producers = segment.cut_point(offset)[0], log.cuts, ProducerStates()
+    end, truncations, producers = segment.truncation_point(offset)[0], log.truncations, ProducerStates()
     if len(log.producers):
         producers = yield from producers_at(list(log.segments), end, log.clock_ms)
     newest = yield from segment.newest_before(end)
-    return TruncationPlan(end, cuts, producers, newest)
+    return TruncationPlan(end, truncations, producers, newest)

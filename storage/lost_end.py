@@ -54,7 +54,7 @@ class LostEnd:
                 self.offset = max(self.offset, int(match[1]))
 
     def record(self, offset: int, sequence: int, source: DiskFile, position: int) -> None:
-        """Note a loss, and copy the bytes of `source` from `position` on. sequence: the log's newest."""
+        """Note a loss, and copy the bytes of `source` from `position` on. `sequence` is the log's newest."""
         name = f"{offset:020d}-{sequence:08d}{_SUFFIX}"
         target = self._disk.open(f"{self._folder}/{name}", create=True)
         try:

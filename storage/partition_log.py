@@ -30,42 +30,42 @@ from ottla.storage.segment import Segment
 
 
 class PartitionLog:
-    """Offsets in [local_start_offset, log_end_offset); those below flushed_offset are durable.
+    """The log of one partition: the offsets [local_start_offset, log_end_offset), durable below `flushed_offset`.
 
-    Only LogState writes these two offsets. `notes` lists what was repaired when the log was opened (such as a truncated
-    torn tail).
+    Only LogState writes the first two.
     """
 
-    def __init__(self, found: RecoveredLog) -> None:
+    def __init__(self, recovered: RecoveredLog) -> None:
         """Use `open` or `create` instead."""
-        self._state = found.state
-        self._flush_state = found.state.flush_state
-        self._maintenance = log_maintenance.LogMaintenance(found.state, found.saved)
-        self._compactor = Compactor(found.state, self._maintenance)
-        self.repair = LogRepair(found.state, self._maintenance, self._compactor)
-        self.disk = found.state.disk
-        self.folder = found.state.folder
-        self.config = found.state.config
-        self.notes = found.notes
-        self.local_start_offset = found.state.local_start_offset
-        self.log_end_offset = found.state.log_end_offset
-        found.state.show_in(self)
+        self._state = recovered.state
+        self._flush_state = recovered.state.flush_state
+        self._maintenance = log_maintenance.LogMaintenance(recovered.state, recovered.saved)
+        self._compactor = Compactor(recovered.state, self._maintenance)
+        self.repair = LogRepair(recovered.state, self._maintenance, self._compactor)
+        self.disk = recovered.state.disk
+        self.folder = recovered.state.folder
+        self.config = recovered.state.config
+        self.notes = recovered.notes
+        """What was repaired when the log was opened, such as a truncated torn tail."""
+        self.local_start_offset = recovered.state.local_start_offset
+        self.log_end_offset = recovered.state.log_end_offset
+        recovered.state.publish_offsets_to(self)
 
     @classmethod
     def open(
         cls, disk: Disk, folder: str, config: LogConfig, *, clean: bool, now_ms: int, repairable: bool = False
     ) -> "PartitionLog":
-        """Open the log in `folder`. clean: the last process closed it. now_ms: wall clock. repairable: other replicas
-        can repair it, so it opens although it is damaged.
+        """Open the log in `folder`. `clean` says that the last process closed it; `now_ms` is wall-clock time.
 
-        After an unclean start, the bytes past the last checkpoint count as not durable until the next flush. Raises
-        LogDamagedError, UnreadableFileError, and LogOfflineError for an I/O error.
+        A `repairable` log opens although it is damaged, because other replicas can repair it. After an unclean start,
+        the bytes past the last checkpoint count as not durable until the next flush. Raises LogDamagedError,
+        UnreadableFileError, and LogOfflineError for an I/O error.
         """
         try:
             return cls(recover(disk, folder, config, clean=clean, now_ms=now_ms, repairable=repairable))
         except OSError as error:
-            short = shortage(f"open {folder}", error)
-            raise short or LogOfflineError(f"{folder} cannot be opened: {error}") from error
+            disk_full = shortage(f"open {folder}", error)
+            raise disk_full or LogOfflineError(f"{folder} cannot be opened: {error}") from error
 
     @classmethod
     def create(
@@ -225,7 +225,7 @@ class PartitionLog:
     # Appends and reads.
 
     def append_as_leader(self, batches: LeaderAppend, leader_epoch: int, now_ms: int) -> AppendInfo:
-        """Validate batches, assign offsets and append them: all or nothing. now_ms: wall clock.
+        """Validate batches, assign offsets and append them: all or nothing. `now_ms` is wall-clock time.
 
         Raises CorruptBatchError, InvalidRecordError, InvalidTimestampError, BatchTooLargeError,
         UnsupportedCompressionError, TransactionalBatchError, OutOfOrderSequenceError, InvalidProducerEpochError,
@@ -237,7 +237,7 @@ class PartitionLog:
     def append_as_follower(self, batches: Buffer, times: AppendTimes | None = None) -> AppendInfo:
         """Append batches that have offsets and epochs. Offsets may be missing (compaction) but never decrease.
 
-        times: the leader's append times. Raises CorruptBatchError, InvalidRecordError, DiskFullError,
+        `times` are the leader's append times. Raises CorruptBatchError, InvalidRecordError, DiskFullError,
         LogOfflineError.
         """
         return log_append.append_as_follower(self._state, batches, times)
@@ -260,7 +260,7 @@ class PartitionLog:
 
         It returns a bounded part of one segment, so more may follow. All are intact. The first batch may begin
         before `offset`. With `min_one_batch` it is returned even if it exceeds `max_bytes`.
-        reads: from `read_without_blocking`, which the event loop must use.
+        On the event loop, `reads` must come from `read_without_blocking`.
         Raises OffsetOutOfRangeError, LogDamagedError, LogOfflineError.
         """
         return log_lookup.read(self._state, offset, max_bytes, end_offset, min_one_batch, reads)
@@ -289,16 +289,16 @@ class PartitionLog:
         """
         return await log_truncation.plan_truncation(self._state, offset)
 
-    def truncate_to(self, offset: int, known: TruncationPlan | None = None) -> None:
-        """Remove everything at or after `offset`, and the batch that spans it. known: from `plan_truncation`.
+    def truncate_to(self, offset: int, plan: TruncationPlan | None = None) -> None:
+        """Remove everything at or after `offset`, and the batch that spans it. `plan` is from `plan_truncation`.
 
         Durable with the next flush; until then a power loss may restore all of it, but never a part. Raises
         LogDamagedError, DiskFullError, LogOfflineError.
         """
-        log_truncation.truncate_to(self._state, offset, known)
+        log_truncation.truncate_to(self._state, offset, plan)
 
     def truncate_fully_and_start_at(self, offset: int, producers: ProducerStates | None = None) -> None:
-        """Remove everything and continue, empty, at `offset`. producers: those of records before it.
+        """Remove everything and continue, empty, at `offset`. `producers` are those of the records before it.
 
         Raises DiskFullError, LogOfflineError.
         """
@@ -355,9 +355,9 @@ class PartitionLog:
         """The number of request ids in memory (producers/request_ids)."""
         return self._state.producers.requests
 
-    def forget_requests_beyond(self, most: int) -> None:
-        """Keep only the newest `most` request ids, or somewhat more."""
-        self._state.producers.forget_requests_beyond(most)
+    def forget_requests_beyond(self, limit: int) -> None:
+        """Keep only the newest `limit` request ids, or somewhat more."""
+        self._state.producers.forget_requests_beyond(limit)
 
     def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
         """Add `by_ms` to times that were recorded between two moments by a clock that was behind. Otherwise they would
@@ -417,9 +417,9 @@ class PartitionLog:
     ) -> CompactionResult:
         """Compact the log up to the last stable offset, if it is worthwhile.
 
-        all_in_sync: whether every replica is in the ISR. If not, tombstones and transaction markers stay: a replica
-        that has the records must still get them. is_whole: False if older records are in an object store; then
-        tombstones stay. Raises LogDamagedError, DiskFullError, LogOfflineError.
+        Unless `all_in_sync`, tombstones and transaction markers stay: a replica outside the ISR that has the records
+        must still get them. Tombstones also stay unless `is_whole`, because older records are in an object store.
+        Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
         end_offset = self.last_stable_offset(high_watermark)
         removes = Removable(markers=all_in_sync, tombstones=all_in_sync and is_whole)
@@ -427,10 +427,10 @@ class PartitionLog:
 
     async def until_compacted(self) -> None:
         """Wait for the end of a running compaction or repair."""
-        async with self._compactor.turn:
+        async with self._compactor.lock:
             pass
 
-    async def close_log(self, *, clean: bool = True) -> None:
+    async def close(self, *, clean: bool = True) -> None:
         """Close the files, with `clean` after a checkpoint. Raises OttlaError if that fails; the files are closed
         anyway.
         """
@@ -439,7 +439,7 @@ class PartitionLog:
             if clean and self._state.offline is None:
                 await self._maintenance.checkpoint(closing=True)
         finally:
-            self._state.close_log_files()
+            self._state.close()
 
     def __repr__(self) -> str:
         return f"PartitionLog({self.folder!r}, [{self.local_start_offset}, {self.log_end_offset}))"

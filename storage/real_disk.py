@@ -70,7 +70,7 @@ class RealFile:
     def append(self, data: Buffer) -> None:
         """Append all bytes or none. Raises OSError."""
         length = len(data)
-        written = os.write(self._usable(), data)
+        written = os.write(self._open_fd(), data)
         if written != length:
             self._append_rest(memoryview(data)[written:])
         self._size += length
@@ -83,10 +83,10 @@ class RealFile:
                     raise OSError(errno.EIO, "the system wrote nothing", self._path)
                 rest = rest[written:]
         except OSError as error:
-            self._cut_back(error)
+            self._undo_partial_write(error)
             raise
 
-    def _cut_back(self, cause: OSError) -> None:
+    def _undo_partial_write(self, cause: OSError) -> None:
         try:
             os.ftruncate(self._fd, self._size)
         except OSError as error:
@@ -94,7 +94,7 @@ class RealFile:
 
     def read(self, position: int, length: int) -> memoryview:
         """Read up to `length` bytes from `position`. Raises OSError."""
-        data = os.pread(self._usable(), length, position)
+        data = os.pread(self._open_fd(), length, position)
         if len(data) == length or position + len(data) >= self._size:
             return memoryview(data)
         return self._read_rest(data, position, length)
@@ -104,7 +104,7 @@ class RealFile:
         if self._no_wait:
             data = _new_bytearray(None, max(0, min(length, self._size - position)))
             try:
-                if os.preadv(self._usable(), (data,), position, self._no_wait) == len(data):
+                if os.preadv(self._open_fd(), (data,), position, self._no_wait) == len(data):
                     return memoryview(data)
             except OSError as error:
                 if error.errno not in (errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL):
@@ -116,7 +116,7 @@ class RealFile:
 
     def read_uncached(self, position: int, length: int) -> memoryview:
         """Read from the device, or as `read` does if the file system cannot. Raises OSError."""
-        fd, skipped = self._usable(), position % mmap.PAGESIZE
+        fd, skipped = self._open_fd(), position % mmap.PAGESIZE
         if sys.platform == "darwin":
             fcntl.fcntl(fd, fcntl.F_NOCACHE, 1)
             return self.read(position, length)
@@ -135,17 +135,17 @@ class RealFile:
 
     def _read_rest(self, data: bytes, position: int, length: int) -> memoryview:
         parts = [data]
-        got = len(data)
-        while got < length:
-            parts.append(os.pread(self._fd, length - got, position + got))
-            got += len(parts[-1])
+        read_bytes = len(data)
+        while read_bytes < length:
+            parts.append(os.pread(self._fd, length - read_bytes, position + read_bytes))
+            read_bytes += len(parts[-1])
             if not parts[-1]:
                 break
         return memoryview(b"".join(parts))
 
     def truncate(self, size: int) -> None:
         """Truncate the file to `size` bytes. Raises OSError."""
-        os.ftruncate(self._usable(), size)
+        os.ftruncate(self._open_fd(), size)
         self._size = size
 
     def close(self) -> None:
@@ -170,7 +170,7 @@ class RealFile:
             os.close(self._fd)
             self._fd = -1
 
-    def _usable(self) -> int:
+    def _open_fd(self) -> int:
         if self._closing:
             raise OSError(errno.EBADF, "the file is closed", self._path)
         return self._fd
@@ -216,12 +216,12 @@ class RealDisk:
         self._syncfs = have_syncfs()
         self._syncfs_error: OSError | None = None
 
-    def close_disk(self) -> None:
+    def close(self) -> None:
         """Wait for running syncs and end the threads. Open files stay open."""
-        self._sync_threads.stop_threads()
+        self._sync_threads.close()
         self._threads.shutdown(wait=True)
         self._read_threads.shutdown(wait=True)
-        self._background.stop_thread()
+        self._background.close()
         if self._root_fd >= 0:
             os.close(self._root_fd)
             self._root_fd = -1
@@ -358,9 +358,9 @@ class RealDisk:
             finally:
                 file.unpin()
 
-    async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
+    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
         """Run work that may take minutes in the background thread."""
-        return await self._background.run_steps_in_thread(steps, still_good)
+        return await self._background.run_steps_in_thread(steps, is_valid)
 
     async def sync_folder(self, path: str) -> None:
         """Make the names in a folder durable. Raises OSError."""
@@ -416,13 +416,13 @@ class RealDisk:
 
     def free_bytes(self) -> int:
         """Return the free space available to this process. Raises OSError."""
-        facts = os.statvfs(self.root)
-        return facts.f_bavail * facts.f_frsize
+        volume = os.statvfs(self.root)
+        return volume.f_bavail * volume.f_frsize
 
     def total_bytes(self) -> int:
         """Return the size of the volume. Raises OSError."""
-        facts = os.statvfs(self.root)
-        return facts.f_blocks * facts.f_frsize
+        volume = os.statvfs(self.root)
+        return volume.f_blocks * volume.f_frsize
 
     def _full(self, path: str) -> str:
         return f"{self.root}/{path}" if path else str(self.root)

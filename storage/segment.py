@@ -56,10 +56,8 @@ Placed = tuple[int, int, int, int]
 class Segment:
     """A data file and its state. The caller keeps track of offsets, order and durability.
 
-    `size` and `end_offset` are the segment's end according to the log; the file may be longer after a truncation that
-    is not durable yet. `last_append_ms` is the wall-clock time of the last append. `named`: the final file name is
-    durable. `snapshot`: the producers as of the base offset, until it is written. `damage`: what the last
-    check has found. The indexes of a damaged segment lack these batches, and stay in memory.
+    `size` and `end_offset` are the segment's end according to the log. The file may be longer after a truncation that
+    is not durable yet. Times are those of the wall clock.
     """
 
     __slots__ = (
@@ -82,11 +80,11 @@ class Segment:
         "max_timestamp",
         "max_timestamp_offset",
         "name",
-        "named",
-        "settled",
+        "has_durable_name",
+        "has_side_files",
         "size",
         "snapshot",
-        "touched",
+        "was_read",
     )
 
     def __init__(self, disk: Disk, folder: str, name: SegmentName, file: DiskFile, interval: int) -> None:
@@ -101,11 +99,15 @@ class Segment:
         self.max_timestamp_offset = -1
         self.last_append_ms = 0
         self.created_ms = 0
-        self.touched = True
-        self.named = False
-        self.settled = False
+        self.was_read = True
+        """Whether it was read since the last checkpoint, which then keeps its indexes in memory."""
+        self.has_durable_name = False
+        self.has_side_files = False
+        """Whether its indexes and its snapshot are on the disk and up to date."""
         self.snapshot: bytes | None = None
+        """The producers as of the base offset, until they are written."""
         self.damage: list[DamagedRange] = []
+        """What the last check has found. The indexes of a damaged segment lack these batches, and stay in memory."""
         self.fingerprint: Fingerprint | None = None
         self._interval = interval
         self._since_index = 0
@@ -175,7 +177,7 @@ class Segment:
             if saved := reads.from_thread(self, "txnindex", load):
                 return saved
             rebuilt = reads.from_thread(self, "transactions", partial(self._rebuilt, self.span()))
-            self._transactions, self.settled = rebuilt.transactions(), False
+            self._transactions, self.has_side_files = rebuilt.transactions(), False
         return self._transactions
 
     @property
@@ -214,7 +216,7 @@ class Segment:
 
         The result is empty only because of the limits. Raises LogDamagedError if the first batch is damaged, OSError.
         """
-        self.touched = True
+        self.was_read = True
         stop = self._intact_until(offset) if self.damage else self.size
         expected, position = offset, self._cursors.get(offset, -1)
         if position < 0:
@@ -291,7 +293,7 @@ class Segment:
     def span(self, epoch_at: EpochAt = unknown_epoch) -> Span:
         """Describe the segment's present content, for a check."""
         return Span(
-            self.base_offset, self.end_offset, 0, self.size, self.name.gaps, None, epoch_at, (-1, -1), self.fingerprint
+            self.base_offset, self.end_offset, 0, self.size, self.name.gaps, epoch_at=epoch_at, fingerprint=self.fingerprint
         )
 
     def check(self, read: ReadAt, span: Span) -> CheckResults:
@@ -322,7 +324,7 @@ class Segment:
                     yield damaged
                 offset, position = damaged.end_offset, damaged.stop
 
-    def cut_point(self, offset: int) -> tuple[int, int]:
+    def truncation_point(self, offset: int) -> tuple[int, int]:
         """Return (end offset, position) after a truncation to `offset`: the end of the last batch that ends before
         `offset`, or `offset` itself in a damaged range.
 
@@ -382,18 +384,18 @@ class Segment:
         self.size, self.damage, self.has_transactions = twin.size, twin.damage, twin.has_transactions
         self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
         self._cursors.clear()
-        self.settled = False
+        self.has_side_files = False
 
-    def cut(self, offset: int, newest: tuple[int, int], open_transactions: Mapping[int, int]) -> None:
+    def truncate(self, offset: int, newest: tuple[int, int], open_transactions: Mapping[int, int]) -> None:
         """Truncate the segment before the batch that contains `offset`, in memory only: the file keeps its bytes.
 
-        newest: the result of `newest_before`. open_transactions: the log's at the new end. Raises LogDamagedError,
-        OSError.
+        `newest` is the result of `newest_before`, and `open_transactions` are the log's at the new end. Raises
+        LogDamagedError, OSError.
         """
         transactions = self.transactions()
-        self.end_offset, self.size = self.cut_point(offset)
+        self.end_offset, self.size = self.truncation_point(offset)
         if self.has_transactions:
-            self.settled = False
+            self.has_side_files = False
             self._transactions = transactions.truncated(self.end_offset, open_transactions)
         self.damage = [
             damaged._replace(end_offset=min(damaged.end_offset, self.end_offset))
@@ -412,7 +414,7 @@ class Segment:
 
         Raises LogDamagedError, OSError.
         """
-        end, size = self.cut_point(offset)
+        end, size = self.truncation_point(offset)
         newest = self.times.largest_before(end) or (-1, -1)
         for count, result in enumerate(self.batches(max(newest[1], self.base_offset)), 1):
             if result.position >= size:
@@ -450,7 +452,7 @@ class Segment:
         """Load or rebuild the offset and time indexes if they were released. Raises LogDamagedError, OSError."""
         if self._index is None:
             self._index, self._times, are_saved = reads.from_thread(self, "index", partial(self._indexes, self.span()))
-            self.settled = self.settled and are_saved
+            self.has_side_files = self.has_side_files and are_saved
 
     def _indexes(self, span: Span) -> tuple[OffsetIndex, TimeIndex, bool]:
         saved = index_files.load(self.disk, self.stem, self.base_offset)

@@ -35,13 +35,13 @@ class Fingerprint(NamedTuple):
     """Identifies a segment's content. The log's checkpoint stores it, so it does not depend on the segment's files."""
 
     first_crc: int
-    """That of the first batch. It differs if the file was replaced, for example with a segment of another topic."""
+    """The CRC of the first batch. It differs if the file was replaced, for example with a segment of another topic."""
     size: int = 0
     offset_sum: int = 0
     """With gaps, the sum of the base offsets in the first `size` bytes. It checks them if the offset index is lost."""
 
     def with_batches(self, size: int, base_offsets: int) -> "Fingerprint":
-        """Return the fingerprint after batches were added. size: the new one. base_offsets: their sum."""
+        """Return the fingerprint after batches were added, given the new size and the sum of their base offsets."""
         return Fingerprint(self.first_crc, size, (self.offset_sum + base_offsets) % 2**63)
 
     def matches_start(self, read: ReadAt) -> bool:
@@ -244,7 +244,7 @@ class SegmentCheck:
         return has_unknown_epoch and before.epoch <= batch.header.partition_leader_epoch < place.epoch
 
     def _search(self, position: int, first: _Place) -> Generator[None, None, IntactBatch | None]:
-        """Return the first batch after the damage at `position`. first: where the damaged range begins.
+        """Return the first batch after the damage at `position`. The damaged range begins at `first`.
 
         Records may contain batches. So the length of the damaged batch is tried first, and a batch counts only if its
         neighbour confirms its offset.

@@ -89,6 +89,11 @@ class SegmentFiles:
         """Remove a rewritten segment that was abandoned or left behind by a crash. Raises OSError."""
         await self.disk.remove(f"{self.folder}/{REWRITTEN_FILE}")
 
+    @property
+    def void(self) -> frozenset[SegmentName]:
+        """The segments whose files wait for `remove_void`."""
+        return frozenset(self._void)
+
     def make_void(self, *names: SegmentName) -> None:
         """Note that segments are no longer part of the log; their files stay until `remove_void`."""
         self._void += names

@@ -46,18 +46,18 @@ class RepairedFile:
 
     def add_intact(self, results: Iterator[IntactBatch | DamagedRange]) -> Steps[DamagedRange | bool]:
         """Append up to PART_BYTES of the old segment. Returns its next damaged range, or whether more may follow."""
-        enough = self._file.size + PART_BYTES
+        part_end = self._file.size + PART_BYTES
         for result in results:
             if isinstance(result, DamagedRange):
                 return result
             self._append(result.header, result.data)
-            if self._file.size >= enough:
+            if self._file.size >= part_end:
                 return True
             yield
         return False
 
     def add_copies(self, batches: Buffer, offsets: range) -> None:
-        """Append another replica's batches. offsets: those to repair; what is missing before them was deleted.
+        """Append another replica's batches for the damaged `offsets`. What is missing before them was deleted.
 
         Also raises CorruptBatchError.
         """

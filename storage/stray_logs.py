@@ -28,7 +28,7 @@ class NoStrayLogError(OttlaError):
 
 
 class StrayLog(NamedTuple):
-    """A stray log. error: why it cannot be read; its offsets and size are then 0."""
+    """Describes a stray log."""
 
     folder: str
     identity: LogIdentity
@@ -37,6 +37,7 @@ class StrayLog(NamedTuple):
     latest_epoch: int = -1
     size_bytes: int = 0
     error: str = ""
+    """Why it cannot be read; its offsets and size are then 0."""
 
     @property
     def truncated(self) -> bool:
@@ -51,9 +52,9 @@ class StrayLogs:
         self._directory = directory
         self._disk = directory.disk
         self._known: dict[str, StrayLog] | None = None
-        self._looking = asyncio.Lock()
+        self._lock = asyncio.Lock()
         # A copy may take minutes, in which the stray logs can still be listed.
-        self._copying = asyncio.Lock()
+        self._copy_lock = asyncio.Lock()
 
     @property
     def known(self) -> list[StrayLog]:
@@ -62,15 +63,15 @@ class StrayLogs:
 
     async def all(self) -> list[StrayLog]:
         """Return all stray logs, by their folders."""
-        async with self._looking:
+        async with self._lock:
             return list((await self._all_logs()).values())
 
     async def _all_logs(self) -> dict[str, StrayLog]:
         """Return all stray logs by folder. Those from earlier runs of this node are read once."""
         if self._known is None:
             names = [name for name in self._disk.list("") if name.endswith(STRAY_SUFFIX)]
-            found = [await self._describe_folder(name) for name in names]
-            self._known = {each.folder: each for each in found if each is not None}
+            strays = [await self._describe_folder(name) for name in names]
+            self._known = {stray.folder: stray for stray in strays if stray is not None}
         return self._known
 
     async def _describe_folder(self, folder: str) -> StrayLog | None:
@@ -88,14 +89,14 @@ class StrayLogs:
         try:
             return _described(folder, identity, log)
         finally:
-            await log.close_log(clean=False)
+            await log.close(clean=False)
 
     async def _opened(self, folder: str) -> PartitionLog:
         return await self._disk.work(lambda: PartitionLog.open(self._disk, folder, LogConfig(), clean=False, now_ms=0))
 
     async def add(self, topic_id: str, partition: int) -> StrayLog | None:
         """Turn a log that is in use into a stray log. Returns None if there is no such log. Raises LogOfflineError."""
-        async with self._looking:
+        async with self._lock:
             known = await self._all_logs()
             log = self._directory.get(topic_id, partition)
             if log is None:
@@ -108,7 +109,7 @@ class StrayLogs:
 
     async def add_folder(self, folder: str) -> None:
         """List a closed log that has just got the name of a stray log."""
-        async with self._looking:
+        async with self._lock:
             known = await self._all_logs()
             if stray := await self._describe_folder(folder):
                 known[folder] = stray
@@ -119,7 +120,7 @@ class StrayLogs:
         Returns None if there are none, or if an earlier call has copied them. Raises DiskFullError if less than
         `reserve_bytes` would stay free, and the errors of reading and writing a log.
         """
-        async with self._copying:
+        async with self._copy_lock:
             known = await self.all()
             log = self._directory.get(topic_id, partition)
             if log is None or max(offset, log.local_start_offset) >= log.log_end_offset:
@@ -134,7 +135,7 @@ class StrayLogs:
             size_bytes = self._require_room(log, start, reserve_bytes)
             folder = await self._directory.create_stray(identity, start, _batches(log, start, end))
             stray = StrayLog(folder, identity, start, end, epoch, size_bytes)
-            async with self._looking:
+            async with self._lock:
                 (await self._all_logs())[folder] = stray
             return stray
 
@@ -158,18 +159,18 @@ class StrayLogs:
 
     async def delete(self, folder: str) -> StrayLog:
         """Delete a stray log permanently and return its description. Raises NoStrayLogError, LogOfflineError."""
-        async with self._looking:
-            found = await self._find(folder)
-            await self._directory.delete_folder(folder, LogKey(found.identity.topic_id, found.identity.partition))
+        async with self._lock:
+            stray = await self._find(folder)
+            await self._directory.delete_folder(folder, LogKey(stray.identity.topic_id, stray.identity.partition))
             del (await self._all_logs())[folder]
-            return found
+            return stray
 
     async def read(self, folder: str, offset: int) -> bytes:
         """Read record batches from the one that contains `offset` on, about a mebibyte; none at the end.
 
         Raises NoStrayLogError, and the errors of opening and reading a log.
         """
-        async with self._looking:
+        async with self._lock:
             await self._find(folder)
             log = await self._opened(folder)
             try:
@@ -180,13 +181,13 @@ class StrayLogs:
                     await read_without_blocking(partial(log.read, start, READ_BYTES, end_offset=log.log_end_offset))
                 )
             finally:
-                await log.close_log(clean=False)
+                await log.close(clean=False)
 
     async def _find(self, folder: str) -> StrayLog:
-        found = (await self._all_logs()).get(folder)
-        if found is None:
+        stray = (await self._all_logs()).get(folder)
+        if stray is None:
             raise NoStrayLogError(f"there is no stray log {folder!r} on this node; `ottla stray-logs list` lists them")
-        return found
+        return stray
 
 
 async def _batches(log: PartitionLog, offset: int, end_offset: int) -> AsyncIterator[memoryview]:

@@ -41,7 +41,7 @@ class SyncThreads:
         if batch.errors:
             raise batch.errors[0]
 
-    def stop_threads(self) -> None:
+    def close(self) -> None:
         """Wait for all jobs and end the threads."""
         self._max_threads = 0
         for _ in self._threads:

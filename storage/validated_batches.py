@@ -13,13 +13,13 @@ from ottla.records.batch import (
     seal,
 )
 from ottla.records.buffer import Buffer
-from ottla.records.compression import BEGINNINGS, Compression, codec, compress, decompress, unpacks_to_more
+from ottla.records.compression import MAGIC_BYTES, Compression, codec, compress, decompress, unpacks_to_more
 from ottla.records.errors import CorruptBatchError
 from ottla.storage.batch_rules import DecodingRules, undecodable, validated
 from ottla.storage.log_config import CompressionType, LogConfig
 
 PRODUCER = "producer"
-_WANTED = {
+_CODECS = {
     name: Compression.NONE if name == "uncompressed" else Compression[name.upper()]
     for name in get_args(CompressionType)
     if name != PRODUCER
@@ -72,8 +72,8 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
     """Return whether `validate_batches` would block the event loop with these settings, so that it should run in a
     thread.
     """
-    doubts = DecodingRules(config, now_ms)
-    wanted = None if config.compression_type == PRODUCER else _WANTED[config.compression_type]
+    decoding_rules = DecodingRules(config, now_ms)
+    target = None if config.compression_type == PRODUCER else _CODECS[config.compression_type]
     position, count = 0, 0
     while len(batches) - position > HEADER_BYTES:
         try:
@@ -83,34 +83,34 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
             return False
         begin, position = position, position + header.size
         count += 1
-        packs = wanted not in (None, header.compression)
+        recompresses = target not in (None, header.compression)
         if count > MAX_BATCHES_PER_STEP:
             return True
-        if (packs or doubts.about(header)) and (count > 1 or _is_large(batches, begin, header, packs=packs)):
+        if (recompresses or decoding_rules.must_decode(header)) and (count > 1 or _is_large(batches, begin, header, recompresses=recompresses)):
             return True
     return False
 
 
-def _is_large(batches: Buffer, position: int, header: BatchHeader, *, packs: bool) -> bool:
+def _is_large(batches: Buffer, position: int, header: BatchHeader, *, recompresses: bool) -> bool:
     """Return whether decoding a batch takes long. A few compressed bytes may become megabytes."""
     if header.records_count > MAX_RECORDS_PER_STEP:
         return True
     kind = header.attributes & COMPRESSION_MASK
-    if kind not in BEGINNINGS:
-        return packs and header.size > MAX_BYTES_PER_STEP
+    if kind not in MAGIC_BYTES:
+        return recompresses and header.size > MAX_BYTES_PER_STEP
     packed = memoryview(batches)[position + HEADER_BYTES : position + header.size]
     return header.size > MAX_BYTES_PER_STEP or unpacks_to_more(Compression(kind), packed, MAX_UNPACKED_BYTES_PER_STEP)
 
 
-def recompressed(data: bytearray, wanted: CompressionType) -> bytearray:
+def recompressed(data: bytearray, compression_type: CompressionType) -> bytearray:
     """Return `data` with every batch in the topic's codec (`compression.type`); unchanged if all have it.
 
     This costs time in every append, so by default a topic keeps the producers' codec. Raises CorruptBatchError,
     InvalidRecordError, UnsupportedCompressionError.
     """
-    if wanted == PRODUCER:
+    if compression_type == PRODUCER:
         return data
-    kind = _WANTED[wanted]
+    kind = _CODECS[compression_type]
     batches = list(iter_validated(data))
     if all(header.compression == kind or header.is_control for _, header in batches):
         return data
@@ -119,11 +119,11 @@ def recompressed(data: bytearray, wanted: CompressionType) -> bytearray:
         if header.compression == kind or header.is_control:
             out += data[position : position + header.size]
         else:
-            out += _packed(data, position, header, kind)
+            out += _recompress(data, position, header, kind)
     return out
 
 
-def _packed(data: bytearray, position: int, header: BatchHeader, kind: Compression) -> bytes:
+def _recompress(data: bytearray, position: int, header: BatchHeader, kind: Compression) -> bytes:
     packed = memoryview(data)[position + HEADER_BYTES : position + header.size]
     try:
         records = decompress(codec(header.compression), packed)

@@ -71,7 +71,7 @@ class _LoopRounds:
 _rounds: WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopRounds] = WeakKeyDictionary()
 
 
-def _of_this_loop() -> _LoopRounds:
+def _rounds_of_this_loop() -> _LoopRounds:
     loop = asyncio.get_running_loop()
     rounds = _rounds.get(loop)
     if rounds is None:
@@ -81,7 +81,7 @@ def _of_this_loop() -> _LoopRounds:
 
 async def yield_to_loop() -> None:
     """Yield to the event loop. Call this after some milliseconds of work that is not finished."""
-    await _of_this_loop().next()
+    await _rounds_of_this_loop().next()
 
 
 def run_steps(steps: Steps[T]) -> T:
@@ -93,8 +93,8 @@ def run_steps(steps: Steps[T]) -> T:
             return end.value  # type: ignore[no-any-return]
 
 
-async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) -> T | None:
-    """Run the steps, yielding to the event loop in between. Returns the result, or None once `still_good` says that the
+async def run_steps_in_turn(steps: WithJobs[T], is_valid: Callable[[], bool]) -> T | None:
+    """Run the steps, yielding to the event loop in between. Returns the result, or None once `is_valid` says that the
     data of the work has changed. Raises the errors of the work.
     """
     async with AsyncExitStack() as held:
@@ -113,6 +113,6 @@ async def run_steps_in_turn(steps: WithJobs[T], still_good: Callable[[], bool]) 
                     await held.enter_async_context(cpu_thread_slot())
                     has_turn = True
                 await run_in_held_slot(job.run_job)
-            if not still_good():
+            if not is_valid():
                 steps.close()
                 return None

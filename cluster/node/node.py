@@ -147,7 +147,7 @@ class Node:
                 closing.cancel()
                 renewing.cancel()
         finally:
-            disk.close_disk()
+            disk.close()
         log.info("stopped", node=config.node_id)
 
     def _bind(self, watch: HttpEndpoints) -> NodeListeners:

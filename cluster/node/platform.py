@@ -28,7 +28,7 @@ MACOS_OPEN_MAX = 10_240
 class MountedDisk(Disk, Protocol):
     """A disk that must be closed when the node has stopped."""
 
-    def close_disk(self) -> None:
+    def close(self) -> None:
         """Wait for operations in progress."""
         ...
 

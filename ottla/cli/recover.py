@@ -72,7 +72,7 @@ async def _recover(file: Path | None, assignments: list[str], *, look: bool, yes
             await store.close()
     finally:
         lock.release_lock()
-        disk.close_disk()
+        disk.close()
     echo(
         f"node {settings.node_id} is now the only voter: start it, then the others, which join it automatically",
         err=json,

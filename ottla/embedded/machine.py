@@ -21,7 +21,7 @@ T = TypeVar("T")
 class MemoryDisk(SimDisk):
     """An in-memory disk that outlives the node that uses it."""
 
-    def close_disk(self) -> None:
+    def close(self) -> None:
         """Invalidate the open files of a node that has ended. Their contents remain."""
         self.kill()
 

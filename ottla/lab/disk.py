@@ -313,9 +313,9 @@ class SimDisk:
         await asyncio.sleep(self.read_seconds / 2)
         return result
 
-    async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
+    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
         """Run the steps on the event loop, and yield to it after each of them."""
-        return await run_steps_in_turn(steps, still_good)
+        return await run_steps_in_turn(steps, is_valid)
 
     def lock(self, path: str) -> DiskLock:
         """Lock a path. Raises DataDirectoryError when another simulated process has locked it."""

@@ -62,8 +62,8 @@ class ProcessDisk:
     async def read_in_thread(self, file: DiskFile, job: Callable[[], T]) -> T:
         return await self._alive().read_in_thread(file, job)
 
-    async def in_background(self, steps: Steps[T], still_good: Callable[[], bool]) -> T | None:
-        return await self._alive().in_background(steps, still_good)
+    async def in_background(self, steps: Steps[T], is_valid: Callable[[], bool]) -> T | None:
+        return await self._alive().in_background(steps, is_valid)
 
     def lock(self, path: str) -> DiskLock:
         return _MortalLock(self, self._alive().lock(path))

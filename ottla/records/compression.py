@@ -36,7 +36,7 @@ class Compression(IntEnum):
     ZSTD = 4
 
 
-BEGINNINGS: dict[int, bytes] = {
+MAGIC_BYTES: dict[int, bytes] = {
     Compression.GZIP: b"\x1f\x8b",
     Compression.SNAPPY: b"",
     Compression.LZ4: b"\x04\x22\x4d\x18",
@@ -77,7 +77,7 @@ def compress(kind: Compression, data: Buffer) -> bytes:
             return zstandard.ZstdCompressor(level=3).compress(data)
 
 
-def most_unpacked(size: int) -> int:
+def max_decompressed_bytes(size: int) -> int:
     """Return the maximum decompressed size that is allowed for this many compressed bytes."""
     return min(MAX_DECOMPRESSED_BYTES, max(RATIO_FREE_BYTES, RATIO_LIMIT * size)) if size else 0
 
@@ -89,7 +89,7 @@ def decompress(kind: Compression, data: Buffer, *, max_bytes: int = MAX_DECOMPRE
     """
     if kind is Compression.NONE:
         return bytes(data)
-    limit = min(max_bytes, most_unpacked(len(data)))
+    limit = min(max_bytes, max_decompressed_bytes(len(data)))
     match kind:
         case Compression.GZIP:
             unpacked = _gzip_decompress(data, limit)

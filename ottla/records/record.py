@@ -114,7 +114,7 @@ class BatchBuilder:
         delta = timestamp_ms - base
         table, small = _VARINTS, _TABLE_SIZE
         when = table[delta] if 0 <= delta < small else _varint(delta)
-        which = table[at] if at < small else _varint(at)
+        offset_delta = table[at] if at < small else _varint(at)
         if key is None:
             key_length, key, size = _NULL, b"", 1
         else:
@@ -129,9 +129,9 @@ class BatchBuilder:
             value_length = table[length] if length < small else _varint(length)
             size += length + len(value_length)
         tail = _encode_headers(headers) if headers else _NO_HEADERS
-        size += 1 + len(when) + len(which) + len(tail)
+        size += 1 + len(when) + len(offset_delta) + len(tail)
         prefix = table[size] if size < small else _varint(size)
-        self._parts += (prefix, b"\0", when, which, key_length, key, value_length, value, tail)
+        self._parts += (prefix, b"\0", when, offset_delta, key_length, key, value_length, value, tail)
         self._size += size + len(prefix)
         self.count += 1
         return at
@@ -228,7 +228,7 @@ def decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:
 
     If no record is missing, offsets are counted, whatever the producer wrote, so that each record has its own.
     """
-    _claimed(header, data)
+    _checked_count(header, data)
     return _decode_records(header, data)
 
 
@@ -251,7 +251,7 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
     position, before, size, new = 0, -1, len(data), tuple.__new__
-    are_counted, last_place = _are_counted(header, honest=False), header.records_count - 1
+    are_counted, last_place = _are_counted(header, check_offsets=False), header.records_count - 1
     short, one_byte = _short_varints(), _short_varints()[0]
     try:
         for place in range(header.records_count):
@@ -301,12 +301,12 @@ def _decode_records(header: BatchHeader, data: bytes) -> Iterator[Record]:  # no
             if when.bit_length() > 63:
                 when = _wrapped(when)
             if place == last_place:
-                # The error must come before the last record, so that it has an offset to which it belongs.
+                # The error must come before the last record, so that it has an offset to offset_delta it belongs.
                 _check_end(header, data, position)
             # This is what Record(...) does, in a third of the time.
             yield new(Record, (base_offset + offset, when, key, value, headers))
     except IndexError:
-        raise _cut_off(header) from None
+        raise _truncated(header) from None
     _check_end(header, data, position)
 
 
@@ -314,17 +314,17 @@ KeyedRecord = tuple[int, bytes | None, bool, int, int]
 """Offset, key, whether there is a value, timestamp, and the end position of the record in the data."""
 
 
-def keyed_records(header: BatchHeader, data: bytes, *, honest: bool = False) -> Iterator[KeyedRecord]:
+def keyed_records(header: BatchHeader, data: bytes, *, check_offsets: bool = False) -> Iterator[KeyedRecord]:
     """Decode only what compaction needs, without copying values. Raises the same errors as `decode_records`.
 
-    honest: also raise an error if the offsets in the records are not their positions. These offsets would take
+    check_offsets: also raise an error if the offsets in the records are not their positions. These offsets would take
     effect as soon as one record of the batch is removed.
     """
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None
     position, last, before = 0, header.last_offset_delta, -1
-    count = _claimed(header, data)
-    are_counted = _are_counted(header, honest=honest)
+    count = _checked_count(header, data)
+    are_counted = _are_counted(header, check_offsets=check_offsets)
     try:
         for place in range(count):
             length, position = read_varint(data, position)
@@ -363,16 +363,16 @@ def keyed_records(header: BatchHeader, data: bytes, *, honest: bool = False) -> 
             when = base_timestamp + delta if stamped is None else stamped
             yield base_offset + offset, key, size >= 0, _wrapped(when) if when.bit_length() > 63 else when, end
     except IndexError:
-        raise _cut_off(header) from None
+        raise _truncated(header) from None
     _check_end(header, data, position)
 
 
-def _are_counted(header: BatchHeader, *, honest: bool) -> bool:
+def _are_counted(header: BatchHeader, *, check_offsets: bool) -> bool:
     """Return whether records get their offsets by position, whatever they contain: this is so if none is missing."""
-    return not honest and header.records_count == header.last_offset_delta + 1
+    return not check_offsets and header.records_count == header.last_offset_delta + 1
 
 
-def _claimed(header: BatchHeader, data: bytes) -> int:
+def _checked_count(header: BatchHeader, data: bytes) -> int:
     if header.records_count * RECORD_BYTES_MIN > len(data):
         raise InvalidRecordError(
             f"batch at offset {header.base_offset} claims {header.records_count} records in {len(data)} bytes"
@@ -387,7 +387,7 @@ def _check_end(header: BatchHeader, data: bytes, position: int) -> None:
         )
 
 
-def _cut_off(header: BatchHeader) -> CorruptBatchError:
+def _truncated(header: BatchHeader) -> CorruptBatchError:
     return CorruptBatchError(f"batch at offset {header.base_offset}: its records end early")
 
 

@@ -53,7 +53,7 @@ def grouped(segments: Sequence[DirtyFacts], config: LogConfig) -> list[int]:
             not groups
             or size > config.segment_bytes
             or segment.end_offset - base > OFFSETS_MAX
-            or _most_index_bytes(size, config) > config.segment_index_bytes
+            or _max_index_bytes(size, config) > config.segment_index_bytes
         ):
             groups.append(0)
             size, base = segment.size, segment.base_offset
@@ -61,5 +61,5 @@ def grouped(segments: Sequence[DirtyFacts], config: LogConfig) -> list[int]:
     return groups
 
 
-def _most_index_bytes(size: int, config: LogConfig) -> int:
+def _max_index_bytes(size: int, config: LogConfig) -> int:
     return size // max(config.index_interval_bytes, HEADER_BYTES) * ENTRY_BYTES

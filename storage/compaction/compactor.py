@@ -31,16 +31,13 @@ T = TypeVar("T")
 
 
 class CompactionResult(NamedTuple):
-    """The result of one run: the number of rewritten segments, and their size before and after.
-
-    unreadable: batches that cannot be decoded and were not reported by an earlier run, by base offset, with the
-    reason. They are kept unchanged.
-    """
+    """The result of one run: the number of rewritten segments, and their size before and after."""
 
     segments: int
     bytes_before: int
     bytes_after: int
     unreadable: Mapping[int, str]
+    """The reason for each batch that cannot be decoded and was not reported before, by base offset. It is kept."""
 
 
 NOTHING = CompactionResult(0, 0, 0, {})
@@ -52,16 +49,17 @@ class Compactor:
     def __init__(self, log: LogState, maintenance: LogMaintenance) -> None:
         self.log = log
         self.maintenance = maintenance
-        self.turn = asyncio.Lock()
+        self.lock = asyncio.Lock()
         """Held while segments are rewritten, also by a repair."""
         self._stopped = False
         self._unreadable: set[int] = set()  # Batches that could not be decoded.
 
     async def compact_log(self, end_offset: int, now_ms: int, removes: Removable) -> CompactionResult:
-        """Compact the log below `end_offset` if it is worthwhile. now_ms: wall clock. Raises LogDamagedError,
-        DiskFullError, LogOfflineError.
+        """Compact the log below `end_offset` if it is worthwhile. `now_ms` is wall-clock time.
+
+        Raises LogDamagedError, DiskFullError, LogOfflineError.
         """
-        async with self.turn:
+        async with self.lock:
             segments = _candidates(self.log, end_offset, now_ms)
             if not segments or self.is_over or self.log.needs_repair:
                 return NOTHING
@@ -70,22 +68,22 @@ class Compactor:
                 # At a start, a segment that is newer than the checkpoint counts as a truncation to its base offset.
                 await self.maintenance.checkpoint()
             try:
-                done = await run.compact()
+                result = await run.compact()
             except READ_ERRORS as error:
                 raise self.log.failed("compact", error) from error
-            return self._without_reported_batches(done)
+            return self._without_reported_batches(result)
 
-    def _without_reported_batches(self, done: CompactionResult) -> CompactionResult:
+    def _without_reported_batches(self, result: CompactionResult) -> CompactionResult:
         """Report each unreadable batch only once."""
-        found = done.unreadable.items()
-        unreported = {base: reason for base, reason in found if base not in self._unreadable}
+        unreadable = result.unreadable.items()
+        unreported = {base: reason for base, reason in unreadable if base not in self._unreadable}
         self._unreadable.update(unreported)
-        return done._replace(unreadable=unreported)
+        return result._replace(unreadable=unreported)
 
     async def stop(self) -> None:
         """Stop permanently; on return this object uses no file of the log. It waits for a running removal."""
         self._stopped = True
-        async with self.turn:
+        async with self.lock:
             pass
 
     @property
@@ -103,8 +101,8 @@ def _candidates(log: LogState, end_offset: int, now_ms: int) -> list[Segment]:
         high_watermark=min(end_offset, log.flush_state.synced_offset),
         now_ms=now_ms,
     )
-    found = [s for s in closed[:count] if s.end_offset > log.local_start_offset]
-    return found if all(segment.named for segment in found) else []
+    candidates = [s for s in closed[:count] if s.end_offset > log.local_start_offset]
+    return candidates if all(segment.has_durable_name for segment in candidates) else []
 
 
 def _facts(segment: Segment) -> DirtyFacts:
@@ -122,20 +120,20 @@ class _Run:
     def __init__(self, compactor: Compactor, segments: Sequence[Segment], now_ms: int, removes: Removable) -> None:
         self._compactor = compactor
         self._log = compactor.log
-        self._left = segments
-        self._found = frozenset(segments)
+        self._remaining = segments
+        self._originals = frozenset(segments)
         self._now_ms = now_ms
         self._removes = removes
         self._begun_before: dict[int, frozenset[int]] = {}
         """`SegmentSource.begun_before` by base offset, as of the start of the run."""
-        self._cuts = self._log.cuts
-        self._done = self._before = self._after = 0
+        self._truncations = self._log.truncations
+        self._segments_done = self._bytes_before = self._bytes_after = 0
 
     async def compact(self) -> CompactionResult:
         """Compact the segments. Raises LogDamagedError, OSError."""
         log, unreadable = self._log, dict[int, str]()
         try:
-            begin = self._left[0].base_offset
+            begin = self._remaining[0].base_offset
             await self._find_begun_transactions()
             latest = await self._latest_offsets(unreadable)
             await self._rewrite_groups(latest)
@@ -144,7 +142,7 @@ class _Run:
                 raise _Interrupted
             log.compacted_to(latest.end_offset)
             # Segments that were full may be small now.
-            self._left = [s for s in log.segments[:-1] if s.base_offset >= begin]
+            self._remaining = [s for s in log.segments[:-1] if s.base_offset >= begin]
             await self._rewrite_groups(latest, only_merge=True)
         except _Interrupted:
             # The segments swapped in so far are valid; the next run starts over.
@@ -153,11 +151,11 @@ class _Run:
             # Damage is irrelevant in data that was truncated or deleted.
             if self._is_valid():
                 raise
-        return CompactionResult(self._done, self._before, self._after, unreadable)
+        return CompactionResult(self._segments_done, self._bytes_before, self._bytes_after, unreadable)
 
     async def _find_begun_transactions(self) -> None:
         begun = frozenset[int]()
-        for segment in self._log.segments[: self._log.segment_index(self._left[-1].base_offset) + 1]:
+        for segment in self._log.segments[: self._log.segment_index(self._remaining[-1].base_offset) + 1]:
             self._begun_before[segment.base_offset] = begun
             if segment.has_transactions:
                 await asyncio.sleep(0)
@@ -167,28 +165,32 @@ class _Run:
                 begun = begun.difference(index.first_markers).union(index.open_transactions)
 
     async def _rewrite_groups(self, latest: LatestOffsets, *, only_merge: bool = False) -> None:
-        """Merge adjacent segments that fit into one. only_merge: skip segments that have no neighbour to merge with."""
+        """Rewrite the segments, merging adjacent ones that fit into one. `only_merge` skips those that stay alone."""
         log = self._log
-        known = [s for s in self._left if s.base_offset < latest.end_offset]
+        covered = [s for s in self._remaining if s.base_offset < latest.end_offset]
         last_of_producers = log.producers.last_offsets()
         epoch_starts = frozenset(start for _, start in log.epochs.entries())
-        for count in grouped([_facts(segment) for segment in known], log.config):
-            group = self._left[:count]
+        for count in grouped([_facts(segment) for segment in covered], log.config):
+            group = self._remaining[:count]
             if count > 1 or not only_merge:
-                last_offset = group[-1].end_offset - 1
-                retention_ms = log.config.delete_retention_ms
                 rules = Rules(
-                    latest, self._now_ms, retention_ms, last_offset, last_of_producers, self._removes, epoch_starts
+                    latest=latest,
+                    now_ms=self._now_ms,
+                    delete_retention_ms=log.config.delete_retention_ms,
+                    last_offset=group[-1].end_offset - 1,
+                    last_of_producers=last_of_producers,
+                    removes=self._removes,
+                    epoch_starts=epoch_starts,
                 )
                 await self._rewrite(group, rules)
-            self._left = self._left[count:]
+            self._remaining = self._remaining[count:]
 
     def _is_valid(self) -> bool:
         log = self._log
         if log.needs_repair:
             # Tombstones must stay for the records that a repair brings back.
             return False
-        return not self._compactor.is_over and log.cuts == self._cuts and set(self._left).issubset(log.segments)
+        return not self._compactor.is_over and log.truncations == self._truncations and set(self._remaining).issubset(log.segments)
 
     async def _run_in_background(self, steps: Steps[T]) -> T:
         """Run steps in the background. Returns the result if the log has not changed in the meantime."""
@@ -198,7 +200,7 @@ class _Run:
         return result
 
     async def _latest_offsets(self, unreadable: dict[int, str]) -> LatestOffsets:
-        segments = self._left
+        segments = self._remaining
         start = max(self._log.first_dirty_offset, segments[0].base_offset)
         latest = LatestOffsets(start, segments[-1].end_offset - start)
         for segment in segments:
@@ -233,25 +235,25 @@ class _Run:
                 return
         first, last = group[0].name, group[-1].name
         name = last._replace(base_offset=first.base_offset, revision=last.revision + 1, resets=first.resets, gaps=True)
-        fresh = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
+        rewritten = await log.files.begin_rewritten(name, log.config.index_interval_bytes)
         try:
             for segment in group:
                 with self._opened(segment) as source:
-                    copying = Copying(source, unchanged, rules, fresh)
+                    copying = Copying(source, unchanged, rules, rewritten)
                     while not await self._run_in_background(copying.part()):
-                        await log.disk.write_out(fresh.file)
+                        await log.disk.write_out(rewritten.file)
                     purged_offset = max(purged_offset, copying.purged_offset)
-            await log.disk.sync([fresh.file])
+            await log.disk.sync([rewritten.file])
             maintenance = self._compactor.maintenance
             if purged_offset:
                 await maintenance.raise_purged_offset(purged_offset)
-            if not await maintenance.replace(group, fresh, self._is_valid, is_purge=purged_offset > 0):
+            if not await maintenance.replace(group, rewritten, self._is_valid, is_purge=purged_offset > 0):
                 raise _Interrupted
         finally:
-            if fresh not in log.segments:
-                await log.files.abandon_rewritten(fresh)
-        found = [segment.size for segment in group if segment in self._found]
-        made = sum(segment.size for segment in group) - sum(found)
-        self._done += len(found)
-        self._before += sum(found)
-        self._after += fresh.size - made
+            if rewritten not in log.segments:
+                await log.files.abandon_rewritten(rewritten)
+        original_sizes = [segment.size for segment in group if segment in self._originals]
+        intermediate_bytes = sum(segment.size for segment in group) - sum(original_sizes)
+        self._segments_done += len(original_sizes)
+        self._bytes_before += sum(original_sizes)
+        self._bytes_after += rewritten.size - intermediate_bytes

@@ -25,11 +25,11 @@ def _zeros(count: int) -> "memoryview[int]":
 class LatestOffsets:
     """Records the last offset of each key from `start` on, in a table for the keys of at most `offsets` records."""
 
-    __slots__ = ("_first", "_keys", "_mask", "_offsets", "_room", "_second", "end_offset")
+    __slots__ = ("_first", "_keys", "_mask", "_offsets", "_capacity", "_second", "end_offset")
 
     def __init__(self, start: int, offsets: int) -> None:
-        self._room = max(1, min(offsets, KEYS_MAX))
-        slots = 1 << (self._room * 4 // 3).bit_length()
+        self._capacity = max(1, min(offsets, KEYS_MAX))
+        slots = 1 << (self._capacity * 4 // 3).bit_length()
         self._mask = slots - 1
         self._keys = 0
         self._first, self._second = _zeros(slots), _zeros(slots)
@@ -42,11 +42,11 @@ class LatestOffsets:
 
         Raises the errors of decoding.
         """
-        found = array("q")
+        entries = array("q")
         if not header.is_control:
             data = decompress(codec(header.compression), memoryview(batch)[HEADER_BYTES:])
-            add = found.append
-            records = keyed_records(header, data, honest=True)
+            add = entries.append
+            records = keyed_records(header, data, check_offsets=True)
             for count, (offset, key, _, _, _) in enumerate(records, 1):
                 if key is not None:
                     add(hash(key))
@@ -54,12 +54,12 @@ class LatestOffsets:
                     add(offset + 1)
                 if not count % RECORDS_PER_STEP:
                     yield
-        if self._keys + len(found) // 3 > self._room:
+        if self._keys + len(entries) // 3 > self._capacity:
             if self._keys:
                 return False
             # The batch can never fit, so its keys are ignored: it supersedes nothing.
-            found = array("q")
-        yield from self._put(found)
+            entries = array("q")
+        yield from self._put(entries)
         self.end_offset = header.next_offset
         return True
 
@@ -67,8 +67,8 @@ class LatestOffsets:
         """Skip an unreadable or aborted batch: it supersedes nothing."""
         self.end_offset = header.next_offset
 
-    def _put(self, found: "array[int]") -> Steps[None]:
-        for count, (first, second, offset) in enumerate(zip(*[iter(found)] * 3, strict=True), 1):
+    def _put(self, entries: "array[int]") -> Steps[None]:
+        for count, (first, second, offset) in enumerate(zip(*[iter(entries)] * 3, strict=True), 1):
             slot = self._slot(first, second)
             if not self._offsets[slot]:
                 self._first[slot], self._second[slot] = first, second
@@ -80,9 +80,9 @@ class LatestOffsets:
     def _slot(self, first: int, second: int) -> int:
         """Return the slot of a key, or the empty slot for it; at least a quarter of the slots is always empty."""
         offsets, mask = self._offsets, self._mask
-        slot, leap = first & mask, second | 1
+        slot, stride = first & mask, second | 1
         while offsets[slot] and (self._first[slot] != first or self._second[slot] != second):
-            slot = (slot + leap) & mask
+            slot = (slot + stride) & mask
         return slot
 
     def supersede(self, offset: int, key: bytes | None) -> bool:

@@ -25,17 +25,16 @@ class Removable(NamedTuple):
 
 
 class Rules(NamedTuple):
-    """The rules for one rewritten segment, which ends with `last_offset`.
-
-    last_of_producers: from `ProducerStates.last_offsets`. These batches and the segment's last one are kept,
-    if only as empty batches: a producer's retry must be recognised, and a segment must end where the next one begins.
-    """
+    """The rules for one rewritten segment, which ends with `last_offset`."""
 
     latest: LatestOffsets
     now_ms: int
     delete_retention_ms: int
     last_offset: int
     last_of_producers: Container[int]
+    """From `ProducerStates.last_offsets`. These batches and the segment's last one are kept, if only as empty batches:
+    a producer's retry must be recognised, and a segment must end where the next one begins.
+    """
     removes: Removable
     epoch_starts: Container[int] = ()
     """The first batch of each leader epoch is kept, too. A copy of the log learns from it where the epoch begins, and
@@ -87,12 +86,12 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     packed = memoryview(batch)[HEADER_BYTES:]
     data = decompress(codec(header.compression), packed)
     overdue = rules.may_purge(header)
-    kept, count, newest, tombstones, position = bytearray(), 0, NO_TIMESTAMP, False, 0
+    retained, count, newest, tombstones, position = bytearray(), 0, NO_TIMESTAMP, False, 0
     supersede = rules.latest.supersede
-    records = enumerate(keyed_records(header, data, honest=True), 1)
+    records = enumerate(keyed_records(header, data, check_offsets=True), 1)
     for number, (offset, key, has_value, timestamp_ms, end) in records:
         if (has_value or not overdue) and not supersede(offset, key):
-            kept += data[position:end]
+            retained += data[position:end]
             count += 1
             if timestamp_ms > newest:
                 newest = timestamp_ms
@@ -103,20 +102,20 @@ def rewrite(header: BatchHeader, batch: bytes, rules: Rules) -> Steps[bytes | No
     if not count:
         return rules.without_records(header, batch)
     if tombstones and not header.has_delete_horizon:
-        header, kept = yield from _with_horizon(header, kept, rules)
+        header, retained = yield from _with_horizon(header, retained, rules)
     elif count == header.records_count:
         return batch
     header = header._replace(max_timestamp=newest, records_count=count)
-    return seal(header, compress(codec(header.compression), kept))
+    return seal(header, compress(codec(header.compression), retained))
 
 
 def _with_horizon(header: BatchHeader, records: bytearray, rules: Rules) -> Steps[tuple[BatchHeader, bytearray]]:
     horizon = rules.now_ms + rules.delete_retention_ms
-    records = yield from _counted_from(records, header.base_timestamp - horizon)
+    records = yield from _rebase_timestamps(records, header.base_timestamp - horizon)
     return header._replace(base_timestamp=horizon, attributes=header.attributes | DELETE_HORIZON_BIT), records
 
 
-def _counted_from(records: bytearray, difference_ms: int) -> Steps[bytearray]:
+def _rebase_timestamps(records: bytearray, difference_ms: int) -> Steps[bytearray]:
     """Rewrite the timestamp deltas of records whose batch gets another base timestamp."""
     moved, position, count = bytearray(), 0, 0
     while position < len(records):

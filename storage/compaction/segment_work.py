@@ -20,25 +20,24 @@ PART_BYTES = 1 << 20
 
 
 class SourceBatch(NamedTuple):
-    """A batch of a segment. is_obsolete: it is aborted, or it is the marker of a transaction without records."""
+    """A batch of a segment."""
 
     position: int
     header: BatchHeader
     data: bytes
     is_obsolete: bool
+    """Whether it is aborted, or is the marker of a transaction without records."""
 
 
 class SegmentSource(NamedTuple):
-    """A closed segment, read through a separate file handle.
-
-    begun_before: the producers that have records of an unfinished transaction in earlier segments.
-    """
+    """A closed segment, read through a separate file handle."""
 
     segment: Segment
     file: DiskFile
     span: Span
     aborted: AbortedBatches
     begun_before: frozenset[int]
+    """The producers that have records of an unfinished transaction in earlier segments."""
 
     def batches(self) -> Iterator[SourceBatch]:
         """Yield the batches, which are checked. Raises LogDamagedError, OSError."""
@@ -87,11 +86,11 @@ def unchanged_bytes(source: SegmentSource, rules: Rules) -> Steps[int]:
 class Copying:
     """Copies the kept records of one segment to another; the first `unchanged` bytes are copied as they are."""
 
-    def __init__(self, source: SegmentSource, unchanged: int, rules: Rules, into: Segment) -> None:
+    def __init__(self, source: SegmentSource, unchanged: int, rules: Rules, target: Segment) -> None:
         self._batches = source.batches()
         self._unchanged = unchanged
         self._rules = rules
-        self._into = into
+        self._target = target
         self.purged_offset = 0
         """The end of the last batch that may have lost a tombstone or a marker so far."""
 
@@ -99,19 +98,19 @@ class Copying:
         """Copy until PART_BYTES more are written; returns whether everything was copied. Raises LogDamagedError,
         OSError.
         """
-        into = self._into
-        enough = into.size + PART_BYTES
+        target = self._target
+        part_end = target.size + PART_BYTES
         for batch in self._batches:
-            stays: bytes | None = batch.data
+            retained: bytes | None = batch.data
             if batch.position >= self._unchanged:
-                stays = yield from _rewritten(batch, self._rules)
-            if stays is not batch.data and self._rules.may_purge(batch.header):
+                retained = yield from _rewritten(batch, self._rules)
+            if retained is not batch.data and self._rules.may_purge(batch.header):
                 self.purged_offset = batch.header.next_offset
-            if stays is not None:
-                header = parse_header(stays)
-                into.append(stays, [(0, header.base_offset, header.last_offset, header.max_timestamp)])
+            if retained is not None:
+                header = parse_header(retained)
+                target.append(retained, [(0, header.base_offset, header.last_offset, header.max_timestamp)])
             yield
-            if into.size >= enough:
+            if target.size >= part_end:
                 return False
         return True
 

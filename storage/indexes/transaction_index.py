@@ -60,7 +60,7 @@ class TransactionIndex(msgspec.Struct, array_like=True):
         """Complete the aborted transactions of a read with the parts that lie before this segment.
 
         Each abort marker needs its transaction: librdkafka before 1.7 takes the producer's next one for it.
-        open_before: returns the first offsets of the transactions that are open at the segment's start, or None if they
+        `open_before` returns the first offsets of the transactions open at the segment's start, or None if they
         are unknown. It may read a file, so it is called only if a producer's first transaction here is aborted.
         """
         markers = {

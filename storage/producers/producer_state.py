@@ -21,7 +21,7 @@ from ottla.storage.producers.errors import (
     UnfamiliarProducerError,
 )
 from ottla.storage.producers.open_transactions import OpenTransactions
-from ottla.storage.producers.request_ids import FIRST_ID, KeptRequest, RequestTable, rows_at_end
+from ottla.storage.producers.request_ids import FIRST_ID, RequestEntry, RequestTable, rows_at_end
 
 WINDOW = 5
 """The number of batches kept per producer: the maximum that a Kafka client may have in flight."""
@@ -57,13 +57,13 @@ NO_MARKER = MarkerMetadata(-1, -1)
 class ProducerEntry:
     """One producer. `last_append_ms` is when the log received its last batch, not a record timestamp (KAFKA-9144)."""
 
-    __slots__ = ("epoch", "last_append_ms", "last_decision", "last_marker", "marks")
+    __slots__ = ("epoch", "last_append_ms", "last_decision", "last_marker", "batches")
 
     def __init__(
-        self, epoch: int, marks: list[BatchMetadata], last_append_ms: int, last_marker: MarkerMetadata = NO_MARKER
+        self, epoch: int, batches: list[BatchMetadata], last_append_ms: int, last_marker: MarkerMetadata = NO_MARKER
     ) -> None:
         self.epoch = epoch
-        self.marks = marks
+        self.batches = batches
         """The last batches of this epoch. Empty if a marker has begun the epoch."""
         self.last_append_ms = last_append_ms
         self.last_marker = last_marker
@@ -73,12 +73,12 @@ class ProducerEntry:
     @property
     def last_sequence(self) -> int:
         """The sequence number of the last record of this epoch, or -1."""
-        return self.marks[-1].last_sequence if self.marks else NO_SEQUENCE
+        return self.batches[-1].last_sequence if self.batches else NO_SEQUENCE
 
     @property
     def last_offset(self) -> int:
         """The offset of the last record or marker."""
-        return max(self.marks[-1].last_offset if self.marks else -1, self.last_marker.offset)
+        return max(self.batches[-1].last_offset if self.batches else -1, self.last_marker.offset)
 
 
 def advance_sequence(sequence: int, steps: int) -> int:
@@ -114,7 +114,7 @@ class ProducerStates:
 
     def last_offsets(self) -> set[int]:
         """Return the offsets of each producer's last record and last marker, and the last offset of each request."""
-        offsets = {entry.marks[-1].last_offset for entry in self._entries.values() if entry.marks}
+        offsets = {entry.batches[-1].last_offset for entry in self._entries.values() if entry.batches}
         offsets.update(entry.last_marker.offset for entry in self._entries.values())
         offsets.update(request.last_offset for _, request in self._requests)
         return offsets
@@ -128,8 +128,7 @@ class ProducerStates:
         return self._requests.get(producer_id) is not None
 
     def check(self, header: BatchHeader) -> BatchMetadata | None:
-        """Validate a producer's batch before the leader appends it: returns None for a new batch, the old mark for a
-        duplicate.
+        """Validate a batch before the leader appends it. Returns None if it is new, or else the earlier append.
 
         Raises InvalidProducerEpochError, OutOfOrderSequenceError, UnfamiliarProducerError, InvalidRecordError,
         InvalidTransactionStateError.
@@ -187,7 +186,7 @@ class ProducerStates:
             return
         last_offset = base_offset + header.last_offset_delta
         if header.producer_id >= FIRST_ID:
-            self._requests.add(header.producer_id, KeptRequest(base_offset, last_offset, now_ms))
+            self._requests.add(header.producer_id, RequestEntry(base_offset, last_offset, now_ms))
             return
         entry = self._entries.get(header.producer_id)
         if entry is None:
@@ -195,7 +194,7 @@ class ProducerStates:
                 self._forget_oldest()
             entry = self._entries[header.producer_id] = ProducerEntry(header.producer_epoch, [], now_ms)
         elif entry.epoch != header.producer_epoch:
-            entry.epoch, entry.marks = header.producer_epoch, []
+            entry.epoch, entry.batches = header.producer_epoch, []
         entry.last_append_ms = now_ms
         if marker is not None:
             entry.last_marker = MarkerMetadata(base_offset, marker.coordinator_epoch)
@@ -205,9 +204,9 @@ class ProducerStates:
             self.transactions.first_offsets.setdefault(header.producer_id, base_offset)
         if header.base_sequence >= 0:
             last = advance_sequence(header.base_sequence, header.last_offset_delta)
-            entry.marks.append(BatchMetadata(header.base_sequence, last, base_offset, last_offset))
-            if len(entry.marks) > WINDOW:
-                del entry.marks[0]
+            entry.batches.append(BatchMetadata(header.base_sequence, last, base_offset, last_offset))
+            if len(entry.batches) > WINDOW:
+                del entry.batches[0]
 
     def note_decision(self, producer_id: int, decision: tuple[int, int]) -> None:
         """Remember the coordinator epoch and the decision offset of the marker that was just appended."""
@@ -230,9 +229,9 @@ class ProducerStates:
             del self._entries[producer_id]
         return len(old) + self._requests.expire(now_ms)
 
-    def forget_requests_beyond(self, most: int) -> None:
-        """Keep only the newest `most` requests, or somewhat more."""
-        self._requests.forget_beyond(most)
+    def forget_requests_beyond(self, limit: int) -> None:
+        """Keep only the newest `limit` requests, or somewhat more."""
+        self._requests.forget_beyond(limit)
 
     @property
     def requests(self) -> int:
@@ -250,37 +249,37 @@ class ProducerStates:
         """Return the state that a copy of the log needs if it begins at `offset`. After its batches, the copy has the
         same state as this log.
         """
-        other = ProducerStates()
+        copy = ProducerStates()
         begun = {pid: first for pid, first in self.transactions.first_offsets.items() if first < offset}
-        other.transactions.first_offsets.update(begun)
+        copy.transactions.first_offsets.update(begun)
         for producer_id, entry in self._entries.items():
-            marks = [mark for mark in entry.marks if mark.last_offset < offset]
+            batches = [batch for batch in entry.batches if batch.last_offset < offset]
             marker = entry.last_marker if entry.last_marker.offset < offset else NO_MARKER
-            if marks or marker != NO_MARKER or producer_id in begun:
-                other._entries[producer_id] = ProducerEntry(entry.epoch, marks, entry.last_append_ms, marker)
-        other._requests = self._requests.before(offset)
-        return other
+            if batches or marker != NO_MARKER or producer_id in begun:
+                copy._entries[producer_id] = ProducerEntry(entry.epoch, batches, entry.last_append_ms, marker)
+        copy._requests = self._requests.before(offset)
+        return copy
 
     def fork(self, producer_ids: set[int]) -> "ProducerStates":
         """Return a copy of these producers, on which several batches can be tried."""
-        other = ProducerStates()
-        other._rejected_producers = self._rejected_producers
+        copy = ProducerStates()
+        copy._rejected_producers = self._rejected_producers
         for producer_id in producer_ids:
             entry = self._entries.get(producer_id)
             if entry is not None:
-                other._entries[producer_id] = ProducerEntry(entry.epoch, list(entry.marks), entry.last_append_ms)
+                copy._entries[producer_id] = ProducerEntry(entry.epoch, list(entry.batches), entry.last_append_ms)
             if producer_id in self.transactions.first_offsets:
-                other.transactions.first_offsets[producer_id] = self.transactions.first_offsets[producer_id]
-            kept = self._requests.get(producer_id)
-            if kept is not None:
-                other._requests.add(producer_id, kept)
-        return other
+                copy.transactions.first_offsets[producer_id] = self.transactions.first_offsets[producer_id]
+            request = self._requests.get(producer_id)
+            if request is not None:
+                copy._requests.add(producer_id, request)
+        return copy
 
     def view(self) -> dict[int, tuple[int, tuple[BatchMetadata, ...]]]:
-        """Return producer id -> (epoch, marks): everything that follows from the log alone, for comparisons."""
-        found = {pid: (entry.epoch, tuple(entry.marks)) for pid, entry in self._entries.items()}
-        found.update((request, (0, (_mark_of(kept),))) for request, kept in self._requests)
-        return found
+        """Return producer id -> (epoch, batches): everything that follows from the log alone, for comparisons."""
+        by_id = {pid: (entry.epoch, tuple(entry.batches)) for pid, entry in self._entries.items()}
+        by_id.update((request, (0, (_batch_of(entry),))) for request, entry in self._requests)
+        return by_id
 
     def encode(self, metadata_level: int) -> bytes:
         """Return a snapshot for `decode`, in the format of a metadata level. Its second byte is the version."""
@@ -295,7 +294,7 @@ class ProducerStates:
 
     def _encode_batches(self) -> bytes:
         """Return a snapshot of version 1."""
-        rows = [(pid, entry.epoch, entry.last_append_ms, entry.marks) for pid, entry in self._entries.items()]
+        rows = [(pid, entry.epoch, entry.last_append_ms, entry.batches) for pid, entry in self._entries.items()]
         if not len(self._requests):
             return msgspec.msgpack.encode((1, rows))
         # An array of two: the version, and an array of this many rows, the last of which are already encoded.
@@ -317,9 +316,9 @@ class ProducerStates:
             others = int.from_bytes(data[3:7]) - len(states._requests)
             data = data[:3] + others.to_bytes(4) + data[7 : len(data) - len(requests)]
         _, rows = _snapshot_decoder.decode(data)
-        for producer_id, epoch, last_append_ms, marks in rows:
+        for producer_id, epoch, last_append_ms, batches in rows:
             states._entries[producer_id] = ProducerEntry(
-                epoch, marks, last_append_ms, markers.get(producer_id, NO_MARKER)
+                epoch, batches, last_append_ms, markers.get(producer_id, NO_MARKER)
             )
         return states
 
@@ -336,25 +335,25 @@ def open_transactions_in(snapshot: bytes) -> dict[int, int]:
     return {} if snapshot[1:2] == b"\x01" else _transactions_decoder.decode(snapshot)[3]
 
 
-def _mark_of(kept: KeptRequest) -> BatchMetadata:
-    return BatchMetadata(0, kept.last_offset - kept.first_offset, kept.first_offset, kept.last_offset)
+def _batch_of(request: RequestEntry) -> BatchMetadata:
+    return BatchMetadata(0, request.last_offset - request.first_offset, request.first_offset, request.last_offset)
 
 
-def _check_request(header: BatchHeader, kept: KeptRequest | None) -> BatchMetadata | None:
+def _check_request(header: BatchHeader, request: RequestEntry | None) -> BatchMetadata | None:
     if header.producer_epoch or header.base_sequence:
         raise InvalidRecordError(
             f"producer id {header.producer_id} belongs to a single request, but has epoch {header.producer_epoch} and "
             f"sequence {header.base_sequence}: get a producer id with InitProducerId"
         )
-    if kept is None:
+    if request is None:
         return None
-    mark = _mark_of(kept)
-    if mark.last_sequence != header.last_offset_delta:
+    batch = _batch_of(request)
+    if batch.last_sequence != header.last_offset_delta:
         raise InvalidRecordError(
-            f"the request with this id had {mark.last_sequence + 1} records for this partition before, and now has "
+            f"the request with this id had {batch.last_sequence + 1} records for this partition before, and now has "
             f"{header.last_offset_delta + 1}: other records need another request id"
         )
-    return mark
+    return batch
 
 
 def _check_new_epoch(header: BatchHeader, entry: ProducerEntry) -> None:
@@ -371,9 +370,9 @@ def _check_new_epoch(header: BatchHeader, entry: ProducerEntry) -> None:
 
 def _check_sequence(header: BatchHeader, entry: ProducerEntry) -> BatchMetadata | None:
     last = advance_sequence(header.base_sequence, header.last_offset_delta)
-    for mark in entry.marks:
-        if mark.first_sequence == header.base_sequence and mark.last_sequence == last:
-            return mark
+    for batch in entry.batches:
+        if batch.first_sequence == header.base_sequence and batch.last_sequence == last:
+            return batch
     expected = advance_sequence(entry.last_sequence, 1)
     if header.base_sequence != expected:
         raise OutOfOrderSequenceError(

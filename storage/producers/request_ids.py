@@ -19,15 +19,15 @@ from ottla.records.buffer import Buffer
 FIRST_ID = 2**62
 """Producer ids from here on belong to requests; the controller never allocates them."""
 KEPT_MS = 5 * 60_000
-KEPT_MAX = 100_000
+REQUESTS_MAX = 100_000
 """The maximum number of requests per partition. Each is kept for KEPT_MS after its append; beyond the maximum, the
 oldest are removed.
 """
-CHAPTER_MAX = 5000
-CHAPTER_MS = KEPT_MS // 5
+BLOCK_REQUESTS_MAX = 5000
+BLOCK_MS = KEPT_MS // 5
 
 # A row of ProducerStates.encode as valid msgpack, with all numbers in full width: producer id, epoch 0, time, and one
-# mark: first sequence 0, last sequence, first offset, last offset.
+# batch: first sequence 0, last sequence, first offset, last offset.
 _ROW = Struct(">2sQ2sq4sIsQsQ")
 # Of a batch's header: the length after the first 12 bytes, the magic number and the producer id.
 _HEADER = Struct(">8xi4xb26xq")
@@ -49,7 +49,7 @@ def has_request_id(batches: Buffer) -> bool:
     return False
 
 
-class KeptRequest(NamedTuple):
+class RequestEntry(NamedTuple):
     """The offsets of a request's records, [first_offset, last_offset], and when the log received them."""
 
     first_offset: int
@@ -63,131 +63,129 @@ class _Block:
     __slots__ = ("_ids", "first_offset", "last_ms", "last_offset", "rows")
 
     def __init__(self, rows: Iterable[bytes]) -> None:
-        """rows: one per request, in any order."""
+        """Pack the encoded rows of requests, which may come in any order."""
         # The order of the encoded rows is that of their ids.
         self.rows = b"".join(sorted(rows))
-        found = list(_ROW.iter_unpack(self.rows))
-        self._ids = array("Q", [each[1] for each in found])
-        self.last_ms = max(each[3] for each in found)
-        self.first_offset = min(each[7] for each in found)
-        self.last_offset = max(each[9] for each in found)
+        unpacked = list(_ROW.iter_unpack(self.rows))
+        self._ids = array("Q", [row[1] for row in unpacked])
+        self.last_ms = max(row[3] for row in unpacked)
+        self.first_offset = min(row[7] for row in unpacked)
+        self.last_offset = max(row[9] for row in unpacked)
 
     def __len__(self) -> int:
         return len(self._ids)
 
-    def __iter__(self) -> Iterator[tuple[int, KeptRequest]]:
+    def __iter__(self) -> Iterator[tuple[int, RequestEntry]]:
         for row in _ROW.iter_unpack(self.rows):
-            yield row[1], KeptRequest(row[7], row[9], row[3])
+            yield row[1], RequestEntry(row[7], row[9], row[3])
 
-    def get(self, request: int) -> KeptRequest | None:
+    def get(self, request: int) -> RequestEntry | None:
         """Return a request, or None."""
         place = bisect_left(self._ids, request)
         if place == len(self._ids) or self._ids[place] != request:
             return None
         row = _ROW.unpack_from(self.rows, place * _ROW.size)
-        return KeptRequest(row[7], row[9], row[3])
+        return RequestEntry(row[7], row[9], row[3])
 
 
 class RequestTable:
-    """The requests of one partition: the newest in a dictionary, the others in packed chapters, which are removed as a
+    """The requests of one partition: the newest in a dictionary, the others in packed blocks, which are removed as a
     whole.
     """
 
-    __slots__ = ("_chapters", "_newest", "_since_ms")
+    __slots__ = ("_blocks", "_newest", "_since_ms")
 
     def __init__(self) -> None:
-        self._chapters: deque[_Block] = deque()
-        self._newest: dict[int, KeptRequest] = {}
+        self._blocks: deque[_Block] = deque()
+        self._newest: dict[int, RequestEntry] = {}
         self._since_ms = 0
 
     def __len__(self) -> int:
-        return sum(map(len, self._chapters)) + len(self._newest)
+        return sum(map(len, self._blocks)) + len(self._newest)
 
-    def __iter__(self) -> Iterator[tuple[int, KeptRequest]]:
-        """Iterate from the oldest chapter on."""
-        for chapter in self._chapters:
-            yield from chapter
+    def __iter__(self) -> Iterator[tuple[int, RequestEntry]]:
+        """Iterate from the oldest block on."""
+        for block in self._blocks:
+            yield from block
         yield from self._newest.items()
 
-    def get(self, request: int) -> KeptRequest | None:
+    def get(self, request: int) -> RequestEntry | None:
         """Return a request by its `id_of`, or None."""
-        found = self._newest.get(request)
-        if found is not None:
-            return found
-        for chapter in reversed(self._chapters):
-            found = chapter.get(request)
-            if found is not None:
-                return found
+        entry = self._newest.get(request)
+        if entry is not None:
+            return entry
+        for block in reversed(self._blocks):
+            entry = block.get(request)
+            if entry is not None:
+                return entry
         return None
 
-    def add(self, request: int, kept: KeptRequest) -> None:
-        """Add a request; beyond KEPT_MAX, the oldest are removed."""
+    def add(self, request: int, entry: RequestEntry) -> None:
+        """Add a request; beyond REQUESTS_MAX, the oldest are removed."""
         if not self._newest:
-            self._since_ms = kept.append_ms
-        self._newest[request] = kept
-        if len(self._newest) >= CHAPTER_MAX:
-            self._end_chapter()
+            self._since_ms = entry.append_ms
+        self._newest[request] = entry
+        if len(self._newest) >= BLOCK_REQUESTS_MAX:
+            self._end_block()
 
-    def _end_chapter(self) -> None:
-        self._chapters.append(_Block(_row(*each) for each in self._newest.items()))
+    def _end_block(self) -> None:
+        self._blocks.append(_Block(_row(*item) for item in self._newest.items()))
         self._newest = {}
-        self.forget_beyond(KEPT_MAX)
+        self.forget_beyond(REQUESTS_MAX)
 
-    def forget_beyond(self, most: int) -> None:
-        """Keep only the newest `most` requests, or somewhat more."""
-        while self._chapters and len(self) - len(self._chapters[0]) >= most:
-            self._chapters.popleft()
+    def forget_beyond(self, limit: int) -> None:
+        """Keep only the newest `limit` requests, or somewhat more."""
+        while self._blocks and len(self) - len(self._blocks[0]) >= limit:
+            self._blocks.popleft()
 
     def before(self, offset: int) -> "RequestTable":
-        """Return the requests that end before an offset. Only the chapter that spans the offset is decoded."""
-        other = RequestTable()
-        cut = []
-        for chapter in self._chapters:
-            if chapter.last_offset < offset:
-                other._chapters.append(chapter)
-            elif chapter.first_offset < offset:
-                cut += list(chapter)
-        for request, kept in (*cut, *self._newest.items()):
-            if kept.last_offset < offset:
-                other.add(request, kept)
-        return other
+        """Return the requests that end before an offset. Only the block that spans the offset is decoded."""
+        copy = RequestTable()
+        spanning = []
+        for block in self._blocks:
+            if block.last_offset < offset:
+                copy._blocks.append(block)
+            elif block.first_offset < offset:
+                spanning += list(block)
+        for request, entry in (*spanning, *self._newest.items()):
+            if entry.last_offset < offset:
+                copy.add(request, entry)
+        return copy
 
     def expire(self, now_ms: int) -> int:
-        """Remove requests that were appended more than KEPT_MS ago, some of them up to CHAPTER_MS later; returns how
-        many.
-        """
+        """Remove the requests that are older than KEPT_MS, some of them up to BLOCK_MS later. Returns how many."""
         before = len(self)
-        if self._newest and now_ms - self._since_ms >= CHAPTER_MS:
-            self._end_chapter()
-        while self._chapters and now_ms - self._chapters[0].last_ms >= KEPT_MS:
-            self._chapters.popleft()
+        if self._newest and now_ms - self._since_ms >= BLOCK_MS:
+            self._end_block()
+        while self._blocks and now_ms - self._blocks[0].last_ms >= KEPT_MS:
+            self._blocks.popleft()
         return before - len(self)
 
     def correct_times(self, first_ms: int, last_ms: int, by_ms: int) -> None:
         """Shift append times that were taken while the clock was wrong."""
-        if not any(first_ms <= each.append_ms <= last_ms for _, each in self):
+        if not any(first_ms <= entry.append_ms <= last_ms for _, entry in self):
             return
         corrected = RequestTable()
-        for request, kept in self:
-            if first_ms <= kept.append_ms <= last_ms:
-                kept = kept._replace(append_ms=kept.append_ms + by_ms)
-            corrected.add(request, kept)
-        self._chapters, self._newest = corrected._chapters, corrected._newest
+        for request, entry in self:
+            if first_ms <= entry.append_ms <= last_ms:
+                entry = entry._replace(append_ms=entry.append_ms + by_ms)
+            corrected.add(request, entry)
+        self._blocks, self._newest = corrected._blocks, corrected._newest
         self._since_ms = corrected._since_ms
 
     def load_rows(self, rows: memoryview) -> None:
-        """Fill an empty table from the result of `encode`, chapter by chapter, since there may be 100,000 requests."""
-        size = CHAPTER_MAX * _ROW.size
+        """Fill an empty table from the result of `encode`, block by block, since there may be 100,000 requests."""
+        size = BLOCK_REQUESTS_MAX * _ROW.size
         whole = len(rows) - len(rows) % size
         for start in range(0, whole, size):
-            self._chapters.append(_Block(_split(rows[start : start + size])))
+            self._blocks.append(_Block(_split(rows[start : start + size])))
         for row in _ROW.iter_unpack(rows[whole:]):
-            self.add(row[1], KeptRequest(row[7], row[9], row[3]))
+            self.add(row[1], RequestEntry(row[7], row[9], row[3]))
 
     def encode(self) -> bytes:
         """Encode all requests as consecutive rows of `ProducerStates.encode`."""
-        newest = b"".join(_row(request, kept) for request, kept in self._newest.items())
-        return b"".join((*(each.rows for each in self._chapters), newest))
+        newest = b"".join(_row(request, entry) for request, entry in self._newest.items())
+        return b"".join((*(block.rows for block in self._blocks), newest))
 
 
 def rows_at_end(data: bytes) -> int:
@@ -220,8 +218,8 @@ def _split(rows: memoryview) -> list[bytes]:
     return [bytes(rows[at : at + _ROW.size]) for at in range(0, len(rows), _ROW.size)]
 
 
-def _row(request: int, kept: KeptRequest) -> bytes:
-    first, last, append_ms = kept
+def _row(request: int, entry: RequestEntry) -> bytes:
+    first, last, append_ms = entry
     return _ROW.pack(
         b"\x94\xcf", request, b"\x00\xd3", append_ms,
         b"\x91\x94\x00\xce", last - first, b"\xcf", first, b"\xcf", last,

@@ -33,7 +33,7 @@ async def main():
             await sync
         except OSError as error:
             print(error.strerror)
-    disk.close_disk()
+    disk.close()
 
 asyncio.run(main())
 """
@@ -44,7 +44,7 @@ from ottla.cluster.node.platform import HostPlatform
 limits = [256, 2**63 - 1]
 resource.getrlimit = lambda _: limits
 resource.setrlimit = lambda _, wanted: print(wanted[0])
-HostPlatform().mount("data").close_disk()
+HostPlatform().mount("data").close()
 """
 
 

@@ -4,7 +4,7 @@ import struct
 
 from crc32c import crc32c
 
-from ottla.records.compression import BEGINNINGS, Compression, compress
+from ottla.records.compression import MAGIC_BYTES, Compression, compress
 from ottla.records.record import varint
 from tests.storage.batches import NOW_MS, batch
 
@@ -67,7 +67,7 @@ INVALID_HEADERS = {
     "thirteen bytes for two records": holding(b"\x0c" * 13),
     "a million records in forty bytes": holding(bytes(40), 1_000_000),
     "nothing in gzip": holding(b"", codec=1),
-    "two million records in forty bytes of gzip": holding(BEGINNINGS[Compression.GZIP] + bytes(38), 2_000_000, 1),
+    "two million records in forty bytes of gzip": holding(MAGIC_BYTES[Compression.GZIP] + bytes(38), 2_000_000, 1),
     "a control batch": with_attributes(0x20),
     "rubbish": holding(b"\xff" * 40),
     "zeros": holding(bytes(40)),

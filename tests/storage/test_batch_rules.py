@@ -12,7 +12,7 @@ from ottla.records.batch import parse_header
 from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
 from ottla.records.record import decode_batch
-from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
+from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
 from ottla.storage.errors import InvalidTimestampError, TransactionalBatchError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
@@ -188,11 +188,11 @@ def test_a_batch_of_a_million_records_does_not_block_the_event_loop(monkeypatch:
     assert offset == many - 1
     assert turns > 8
 
-    keyed = batch(*[b""] * (LOOKED_INTO_MAX + 1), key=b"k", compression=Compression.ZSTD)
+    keyed = batch(*[b""] * (DECODED_RECORDS_MAX + 1), key=b"k", compression=Compression.ZSTD)
     with pytest.raises(InvalidRecordError, match="send at most 50000 at a time"):
         log_with(cleanup_policy="compact").append_as_leader(keyed, 0, NOW_MS)
     # The limit applies to all batches of a request together.
-    half = batch(*[b""] * (LOOKED_INTO_MAX // 2 + 1), key=b"k", compression=Compression.ZSTD)
+    half = batch(*[b""] * (DECODED_RECORDS_MAX // 2 + 1), key=b"k", compression=Compression.ZSTD)
     log_with(cleanup_policy="compact").append_as_leader(half, 0, NOW_MS)
     with pytest.raises(InvalidRecordError, match="50002 records in batches"):
         log_with(cleanup_policy="compact").append_as_leader(half + half, 0, NOW_MS)

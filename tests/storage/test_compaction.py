@@ -307,7 +307,7 @@ async def append(log: PartitionLog) -> None:
 
 async def close(log: PartitionLog) -> None:
     """Close the log. Nothing may be written afterwards, because the directory may be renamed."""
-    await log.close_log()
+    await log.close()
     assert isinstance(log.disk, SimDisk)
     files = log.disk.files()
     await asyncio.sleep(0.01)
@@ -380,12 +380,12 @@ def test_compaction_needs_little_memory(tmp_path: Path) -> None:
             return tracemalloc.get_traced_memory()[1]
         finally:
             tracemalloc.stop()
-            await log.close_log()
+            await log.close()
 
     try:
         assert run(measured()) < 8_000_000
     finally:
-        disk.close_disk()
+        disk.close()
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ async def evicted_log(disk: SimDisk) -> PartitionLog:
         write(log, 1)
         write(log, -1)
         end(log, 1, commit=bool(number % 2))
-    await log.close_log()
+    await log.close()
     log = PartitionLog.open(disk, "t-0", CONFIG, clean=True, now_ms=NOW_MS)
     disk.evict(READ_S)
     return log
@@ -121,7 +121,7 @@ def test_a_real_file_returns_only_what_is_cached(tmp_path: Path, monkeypatch: py
             file.read_cached(0, 3)
     assert bytes(file.read_cached(4, 100)) == b"new"
     file.close()
-    disk.close_disk()
+    disk.close()
 
 
 async def test_slow_reads_do_not_delay_a_sync(tmp_path: Path) -> None:
@@ -136,4 +136,4 @@ async def test_slow_reads_do_not_delay_a_sync(tmp_path: Path) -> None:
     reads = [disk.read_in_thread(file, partial(synced.wait, LIMIT_S)) for _ in range(real_disk.READ_THREADS + 1)]
     assert all(await asyncio.gather(*reads, sync()))
     file.close()
-    disk.close_disk()
+    disk.close()

@@ -98,7 +98,7 @@ def test_closing_a_log_ends_waiting_requests() -> None:
         async with asyncio.TaskGroup() as group:
             group.create_task(expect_offline(commit.flushed(logs[0], 1)))
             await asyncio.sleep(0)
-            await logs[0].close_log(clean=False)
+            await logs[0].close(clean=False)
 
     assert play(story) == [("t-0", LogOfflineError)]
 

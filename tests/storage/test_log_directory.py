@@ -22,12 +22,12 @@ def test_two_processes_cannot_use_the_same_directory(disk: SimDisk) -> None:
     directory = run(LogDirectory.open(disk, node_id=1))
     with pytest.raises(DataDirectoryError, match="in use"):
         run(LogDirectory.open(disk, node_id=1))
-    run(directory.close_directory())
+    run(directory.close())
     run(LogDirectory.open(disk, node_id=1))
 
 
 def test_the_directory_of_another_node_is_rejected_and_unlocked(disk: SimDisk) -> None:
-    run(run(LogDirectory.open(disk, node_id=1)).close_directory())
+    run(run(LogDirectory.open(disk, node_id=1)).close())
     with pytest.raises(DataDirectoryError, match="belongs to node 1, this is node 2"):
         run(LogDirectory.open(disk, node_id=2))
     run(LogDirectory.open(disk, node_id=1))
@@ -39,7 +39,7 @@ def test_the_cluster_id_can_be_set_once(disk: SimDisk) -> None:
     run(directory.set_cluster_id("c"))
     with pytest.raises(DataDirectoryError, match="belongs to cluster c, this is cluster d"):
         run(directory.set_cluster_id("d"))
-    run(directory.close_directory())
+    run(directory.close())
     with pytest.raises(DataDirectoryError, match="cluster"):
         run(LogDirectory.open(disk, node_id=1, cluster_id="d"))
     assert run(LogDirectory.open(disk, node_id=1)).meta.cluster_id == "c"
@@ -60,7 +60,7 @@ def test_logs_keep_their_identity_after_a_restart(disk: SimDisk, how: str) -> No
             log.append_as_leader(batch(b"%d" % partition), 0, NOW_MS)
             await log.checkpoint()
         if how == "close":
-            await directory.close_directory()
+            await directory.close()
         elif how == "kill":
             disk.kill()
         else:
@@ -176,7 +176,7 @@ def test_the_metadata_log_is_separate_from_the_partition_logs(disk: SimDisk) -> 
         assert not directory.failed
         log = await directory.open_extra("metadata", CONFIG, now_ms=NOW_MS)
         assert (log.local_start_offset, log.flushed_offset) == (1, 2)
-        await directory.close_directory()
+        await directory.close()
 
     run(story())
 
@@ -187,7 +187,7 @@ def test_a_shutdown_with_a_failed_close_is_not_clean(disk: SimDisk) -> None:
         log = await directory.create_log(LogIdentity("t", OLD, 0), CONFIG)
         log.append_as_leader(batch(b"v"), 0, NOW_MS)
         disk.fail_next_sync()
-        await directory.close_directory()
+        await directory.close()
         assert list(directory.failed) == ["t-0"]
         assert not (await loaded(disk)).was_clean
 

@@ -369,7 +369,7 @@ def test_lookups_by_time_skip_unreadable_batches(log: PartitionLog, shape: str) 
 
 def test_a_checkpoint_with_a_start_beyond_the_end_is_damage(disk: SimDisk, log: PartitionLog) -> None:
     fill(log, 1)
-    run(log.close_log())
+    run(log.close())
     saved = log_checkpoint.load(disk, "t-0")
     assert saved is not None
     run(log_checkpoint.save(disk, "t-0", msgspec.structs.replace(saved, local_start_offset=3)))

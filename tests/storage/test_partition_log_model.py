@@ -218,7 +218,7 @@ class LogMachine(RuleBasedStateMachine):
     @rule()
     def clean_restart(self) -> None:
         """Close the log and open it again."""
-        self.run(self.log.close_log())
+        self.run(self.log.close())
         self.durable_start = self.log_start
         self.disk.kill()
         self.reopen(clean=True)

@@ -33,7 +33,7 @@ def disk(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Disk]:
         return
     real = RealDisk(tmp_path)
     yield real
-    real.close_disk()
+    real.close()
 
 
 def test_files_can_be_appended_to_read_and_truncated(disk: Disk) -> None:
@@ -109,7 +109,7 @@ def test_background_work_runs_in_a_thread(tmp_path: Path) -> None:
 
     real = RealDisk(tmp_path)
     assert run(real.in_background(where(), lambda: True)) != threading.get_ident()
-    real.close_disk()
+    real.close()
 
 
 def test_cancelled_background_work_has_stopped(disk: Disk) -> None:
@@ -169,7 +169,7 @@ def test_cancelled_work_that_fails_logs_no_error(tmp_path: Path, kind: str) -> N
     real = RealDisk(tmp_path)
     run(story())
     gc.collect()
-    real.close_disk()
+    real.close()
     assert complaints == []
 
 
@@ -197,7 +197,7 @@ def test_a_lock_names_the_process_that_holds_it(tmp_path: Path) -> None:
         holder.stdin.close()
         holder.wait(10)
         disk.lock(".lock").release_lock()
-        disk.close_disk()
+        disk.close()
 
 
 @pytest.mark.parametrize(("code", "lasts"), [(errno.EIO, True), (errno.ENOSPC, False)])
@@ -213,7 +213,7 @@ def test_a_write_error_of_the_file_system_fails_all_later_syncs(
         run(disk.sync(files))
     with pytest.raises(OSError, match="an earlier syncfs") if lasts else nullcontext():
         run(disk.sync(files))
-    disk.close_disk()
+    disk.close()
 
 
 @pytest.mark.parametrize("syncfs", [True, False])
@@ -240,7 +240,7 @@ def test_many_files_are_synced_with_one_call(tmp_path: Path, syncfs: bool, monke
     calls.clear()
     run(disk.sync(files[:2]))
     assert calls == ["sync_data"] * 2
-    disk.close_disk()
+    disk.close()
 
 
 @pytest.mark.needs("linux")
@@ -251,7 +251,7 @@ def test_write_out_reports_errors(tmp_path: Path) -> None:
     run(disk.write_out(file))
     file.close()
     run(disk.write_out(file))
-    disk.close_disk()
+    disk.close()
     reads, writes = os.pipe()
     with pytest.raises(OSError, match="Illegal seek"):
         file_sync.write_data(writes)
@@ -272,7 +272,7 @@ def test_the_directory_of_a_new_file_is_synced_once(tmp_path: Path, monkeypatch:
     disk.rename("a/b/f", "a/b/g")
     run(disk.sync([file]))
     assert folders[3:] == ["b"]
-    disk.close_disk()
+    disk.close()
 
 
 def test_a_failed_sync_of_a_directory_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -286,7 +286,7 @@ def test_a_failed_sync_of_a_directory_is_repeated(tmp_path: Path, monkeypatch: p
     for _ in range(2):
         with pytest.raises(OSError, match="no"):
             run(disk.sync([file]))
-    disk.close_disk()
+    disk.close()
 
 
 def test_a_partial_write_is_reverted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -309,7 +309,7 @@ def test_a_partial_write_is_reverted(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert file.size == 5
     file.append(b"!")
     assert disk.read_file("f") == b"whole!"
-    disk.close_disk()
+    disk.close()
 
 
 def test_a_file_that_is_closed_during_a_sync_keeps_its_descriptor_until_the_end(tmp_path: Path) -> None:
@@ -326,7 +326,7 @@ def test_a_file_that_is_closed_during_a_sync_keeps_its_descriptor_until_the_end(
         await disk.sync([file])
 
     run(story())
-    disk.close_disk()
+    disk.close()
 
 
 def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -355,7 +355,7 @@ def test_a_cancelled_sync_waits_for_its_threads(tmp_path: Path, monkeypatch: pyt
         assert file._pins == 0
 
     run(story())
-    disk.close_disk()
+    disk.close()
 
 
 def test_the_error_for_an_impossible_data_directory_says_so(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ def test_a_read_past_the_page_cache_returns_the_same_bytes(tmp_path: Path) -> No
     for position, length in ((0, 4096), (1, 61), (4000, 9000), (19_990, 100), (30_000, 10), (5, 0)):
         assert file.read_uncached(position, length) == data[position : position + length]
     file.close()
-    disk.close_disk()
+    disk.close()
 
 
 def test_real_files_may_shrink_and_disappear_under_an_open_log(tmp_path: Path) -> None:
@@ -45,11 +45,11 @@ def test_real_files_may_shrink_and_disappear_under_an_open_log(tmp_path: Path) -
         assert 12 in unreadable_offsets(log, intact)
         assert await scrub(log) == [range(12, 14)]
         await repair(log, copies_from(intact))
-        await log.close_log()
+        await log.close()
         log = PartitionLog.open(disk, "t-0", CONFIG, clean=True, now_ms=NOW_MS)
         assert_equal(log, intact)
-        await log.close_log()
+        await log.close()
 
     disk = RealDisk(tmp_path)
     asyncio.run(run())
-    disk.close_disk()
+    disk.close()

@@ -15,7 +15,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state, request_ids
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerStates
-from ottla.storage.producers.request_ids import FIRST_ID, KEPT_MAX, KEPT_MS, KeptRequest, RequestTable, id_of
+from ottla.storage.producers.request_ids import FIRST_ID, REQUESTS_MAX, KEPT_MS, RequestEntry, RequestTable, id_of
 from tests.storage.batches import NOW_MS, batch, run, state_of
 
 
@@ -62,10 +62,10 @@ def test_requests_do_not_evict_producers(monkeypatch: pytest.MonkeyPatch) -> Non
 def test_requests_are_kept_for_five_minutes() -> None:
     table = RequestTable()
     for minute in range(20):
-        table.add(FIRST_ID + minute, KeptRequest(minute, minute, minute * 60_000))
+        table.add(FIRST_ID + minute, RequestEntry(minute, minute, minute * 60_000))
         table.expire(minute * 60_000)
         for known in range(max(0, minute - 4), minute + 1):
-            assert table.get(FIRST_ID + known) == KeptRequest(known, known, known * 60_000)
+            assert table.get(FIRST_ID + known) == RequestEntry(known, known, known * 60_000)
         assert len(table) <= 7
     table.expire(19 * 60_000 + 2 * KEPT_MS)
     assert len(table) == 0
@@ -76,32 +76,32 @@ def test_the_last_hundred_thousand_requests_are_kept_in_little_memory() -> None:
     table = RequestTable()
     tracemalloc.start()
     try:
-        for number in range(2 * KEPT_MAX):
-            table.add(id_of(f"{number}"), KeptRequest(number, number, NOW_MS))
+        for number in range(2 * REQUESTS_MAX):
+            table.add(id_of(f"{number}"), RequestEntry(number, number, NOW_MS))
         size = tracemalloc.get_traced_memory()[0]
     finally:
         tracemalloc.stop()
-    assert KEPT_MAX <= len(table) <= KEPT_MAX + request_ids.CHAPTER_MAX
-    assert size < 80 * KEPT_MAX
-    for number in range(KEPT_MAX, 2 * KEPT_MAX, 997):
-        assert table.get(id_of(f"{number}")) == KeptRequest(number, number, NOW_MS)
+    assert REQUESTS_MAX <= len(table) <= REQUESTS_MAX + request_ids.BLOCK_REQUESTS_MAX
+    assert size < 80 * REQUESTS_MAX
+    for number in range(REQUESTS_MAX, 2 * REQUESTS_MAX, 997):
+        assert table.get(id_of(f"{number}")) == RequestEntry(number, number, NOW_MS)
     assert table.get(id_of("0")) is None
 
 
 def test_times_from_a_wrong_clock_are_corrected() -> None:
     table = RequestTable()
-    for number in range(request_ids.CHAPTER_MAX + 1):
-        table.add(FIRST_ID + number, KeptRequest(number, number, 1000 + number))
+    for number in range(request_ids.BLOCK_REQUESTS_MAX + 1):
+        table.add(FIRST_ID + number, RequestEntry(number, number, 1000 + number))
     table.correct_times(1000, 2000, 10**9)
-    assert table.get(FIRST_ID) == KeptRequest(0, 0, 1000 + 10**9)
-    assert table.get(FIRST_ID + 1001) == KeptRequest(1001, 1001, 2001)
+    assert table.get(FIRST_ID) == RequestEntry(0, 0, 1000 + 10**9)
+    assert table.get(FIRST_ID + 1001) == RequestEntry(1001, 1001, 2001)
 
 
 @given(st.lists(st.tuples(st.integers(0, 40), st.integers(1, 3)), max_size=80), st.integers(0, 80), st.integers(2, 10))
 def test_the_table_can_be_computed_from_the_log(sent: list[tuple[int, int]], cut: int, chapter: int) -> None:
     """Also with a checkpoint in between, and after a truncation."""
     with pytest.MonkeyPatch.context() as patched:
-        patched.setattr(request_ids, "CHAPTER_MAX", chapter)
+        patched.setattr(request_ids, "BLOCK_REQUESTS_MAX", chapter)
         live, rebuilt, end = ProducerStates(), ProducerStates(), 0
         offsets: dict[int, tuple[int, int]] = {}
         for place, (name, count) in enumerate(sent):
@@ -151,7 +151,7 @@ def test_a_reopened_log_recognizes_its_requests() -> None:
     run(log.checkpoint())
     log.append_as_leader(sent[1], 1, NOW_MS)
     view = state_of(log).producers.view()
-    run(log.close_log())
+    run(log.close())
     opened = PartitionLog.open(disk, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
     assert state_of(opened).producers.view() == view
     assert all(opened.append_as_leader(each, 2, NOW_MS).duplicate for each in sent)
@@ -162,7 +162,7 @@ def test_a_new_replica_receives_the_whole_table() -> None:
     states = ProducerStates()
     for number in (7, 2**40):
         states.update(request("one")._replace(producer_id=number), 0, NOW_MS)
-    for number in range(3 * request_ids.CHAPTER_MAX // 2):
+    for number in range(3 * request_ids.BLOCK_REQUESTS_MAX // 2):
         states.update(request(f"{number}"), number + 1, NOW_MS)
     found = ProducerStates.decode(states.encode(1))
     assert found.view() == states.view()

@@ -55,7 +55,7 @@ def test_t1_record_timestamps_do_not_affect_retention(stamp: int) -> None:
         log.append_as_leader(batch(b"v", timestamp_ms=stamp), 0, NOW_MS)
     for restart in (False, True):
         if restart:
-            run(log.close_log())
+            run(log.close())
             log = PartitionLog.open(disk, "t-0", config, clean=True, now_ms=NOW_MS + 500)
         assert expired_segments(state_of(log), NOW_MS + 1000, 3) == []
         assert len(expired_segments(state_of(log), NOW_MS + 1001, 3)) == 2
@@ -173,7 +173,7 @@ def test_min_compaction_lag_and_segment_ms_use_the_append_time_after_a_crash() -
     again = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS + 1)
     run(flush(again))
     for segment in state_of(again).segments:
-        segment.named = True
+        segment.has_durable_name = True
     assert run(again.compact(high_watermark=5, now_ms=NOW_MS + 1000)).segments == 0
     assert run(again.compact(high_watermark=5, now_ms=NOW_MS + 1001)).segments > 0
     count = len(state_of(again).segments)

@@ -45,7 +45,7 @@ def test_a_log_that_cannot_open_a_new_segment_continues_later(tmp_path: Path) ->
     assert raised.value.retriable
     assert log.offline is None
     assert log.append_as_leader(batch(b"b"), 0, NOW_MS).base_offset == 1
-    disk.close_disk()
+    disk.close()
 
 
 @pytest.mark.needs("linux")
@@ -59,7 +59,7 @@ async def test_records_are_synced_without_a_new_file_descriptor(tmp_path: Path) 
         await disk.sync(ticket.files)
     log.complete_flush(ticket)
     assert log.flushed_offset == 1
-    disk.close_disk()
+    disk.close()
 
 
 async def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> None:

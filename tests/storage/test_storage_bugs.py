@@ -267,7 +267,7 @@ def test_s3_damaged_bytes_are_not_served() -> None:
     disk = SimDisk(random.Random(0))
     log = run(with_log(disk, 4))
     truth = batches_of(log)
-    run(log.close_log())
+    run(log.close())
     path = state_of(log).segments[0].path
     for position in range(len(disk.files()[path])):
         log = PartitionLog.open(disk, log.folder, CONFIG, clean=True, now_ms=NOW_MS)
@@ -291,7 +291,7 @@ def test_s4_a_crash_during_startup_is_not_a_clean_shutdown() -> None:
     async def story() -> None:
         directory = await opened(disk)
         await directory.create_log(IDENTITY, CONFIG)
-        await directory.close_directory()
+        await directory.close()
         assert disk.exists(CLEAN_FILE)
         directory = await LogDirectory.open(disk, node_id=1)
         assert directory.was_clean
@@ -367,7 +367,7 @@ def test_s6_an_unreadable_log_is_left_unchanged() -> None:
         assert name in str(directory.failed["orders-0"])
         with pytest.raises(OttlaError, match="cannot be opened, or one of another topic"):
             run(directory.create_log(IDENTITY, CONFIG))
-        run(directory.close_directory())
+        run(directory.close())
         after = disk.files()
         assert {p: d for p, d in after.items() if p in before} == before
 

@@ -85,7 +85,7 @@ class Model:
 
     async def _restart(self) -> None:
         disk, clean = self.log.disk, self.rng.random() < 0.5
-        await self.log.close_log(clean=clean)
+        await self.log.close(clean=clean)
         for name in disk.list("t-0"):
             if name.endswith(("index", "snapshot")) and self.rng.random() < 0.2:
                 await disk.remove(f"t-0/{name}")

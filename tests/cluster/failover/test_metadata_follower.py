@@ -70,7 +70,7 @@ def run(work: Work, on: SimDisk | None = None, *, begun: bool = True) -> None:
         if begun:
             follower.start_following()
         await work(follower, harness)
-        await harness.directory.close_directory()
+        await harness.directory.close()
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)

@@ -159,14 +159,14 @@ async def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -
         await asyncio.sleep(0)
     manager.partitions.pop(going.identity)
     going.close_replica()
-    await going.log.close_log(clean=False)
+    await going.log.close(clean=False)
     await tidying
     assert values(staying) == [b"6", b"7", b"8", b"9"]
 
 
 def test_request_ids_are_bounded_across_all_partitions(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(housekeeping, "REQUESTS_MAX", 20)
-    monkeypatch.setattr(request_ids, "CHAPTER_MAX", 5)
+    monkeypatch.setattr(request_ids, "BLOCK_REQUESTS_MAX", 5)
     partitions = [replica(1, index) for index in range(3)]
     for partition in partitions:
         lead(partition, 1, isr=(1,), min_isr=1)

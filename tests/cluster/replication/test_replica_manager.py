@@ -59,7 +59,7 @@ def test_a_restart_does_not_forget_what_is_committed() -> None:
         harness.manager.request_flush(partition)
         await until(lambda: partition.high_watermark == 1, 5.0, "the commit")
         await harness.manager.save_high_watermarks()
-        await harness.directory.close_directory()
+        await harness.directory.close()
 
     async def second(harness: Harness) -> None:
         partition = await harness.have()

@@ -160,7 +160,7 @@ async def test_a_log_that_starts_inside_a_batch_is_built_on_other_nodes(more: by
     for epoch in range(3):
         end = leader.log.end_offset_for_epoch(epoch)
         assert follower.log.end_offset_for_epoch(epoch) == end
-    await follower.log.close_log()
+    await follower.log.close()
     log = PartitionLog.open(on, "t-0", LogConfig(), clean=True, now_ms=NOW_MS)
     again = Partition(follower.identity, "t", log, 2)
     append(leader, b"after its restart")

@@ -32,7 +32,7 @@ from ottla.lab.loop import simulate
 from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError
 from ottla.records.record import BatchBuilder
-from ottla.storage.batch_rules import BATCHES_MAX, LOOKED_INTO_MAX
+from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
 from ottla.storage.log_config import LogConfig
 from ottla.storage.producers.errors import OutOfOrderSequenceError
 from tests.cluster.replication.replicas import flush, lead, replica
@@ -302,7 +302,7 @@ async def test_a_disconnect_does_not_cancel_other_waiters() -> None:
     assert staying.error is None
 
 
-MANY = batch(*[b""] * LOOKED_INTO_MAX, key=b"k", compression=Compression.ZSTD)
+MANY = batch(*[b""] * DECODED_RECORDS_MAX, key=b"k", compression=Compression.ZSTD)
 LARGE = batch(bytes(4_000_000), key=b"k")
 
 

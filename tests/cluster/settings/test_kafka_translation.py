@@ -54,8 +54,8 @@ def create_data(folder: str, *, is_translated: bool) -> None:
         disk = RealDisk(folder)
         directory = await LogDirectory.open(disk, node_id=1, is_translated=is_translated)
         await directory.set_cluster_id("cluster")
-        await directory.close_directory(clean=True)
-        disk.close_disk()
+        await directory.close(clean=True)
+        disk.close()
 
     asyncio.run(create())
 
