@@ -124,23 +124,21 @@ MESSAGE_MAX = 2000
 
 
 def shortened(message: str) -> str:
-    """Cut a long message in its middle, because responses and log lines are limited. The message may contain client
-    input.
-    """
+    """Omit the middle of a long message. It may contain client input, and responses and log lines are limited."""
     if len(message) <= MESSAGE_MAX:
         return message
     return f"{message[: MESSAGE_MAX // 2]} ... {message[-MESSAGE_MAX // 2 :]}"
 
 
 class OttlaError(Exception):
-    """An error that is not a bug in Ottla. The message names the object, the value and the remedy.
-
-    retry_after_ms: if the error is `retriable`, how long to wait before the next attempt.
-    """
+    """An error that is not a bug in Ottla. The message names the object, the value and the remedy."""
 
     code: ErrorCode = ErrorCode.UNKNOWN_SERVER_ERROR
+    """Kafka's code for the error."""
     retriable: bool = False
+    """Whether the same request may succeed later."""
     retry_after_ms: int = 20
+    """How long to wait before the next attempt, if the error is `retriable`."""
 
     def __str__(self) -> str:
         """Return the message, shortened if it is long."""

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from ottla.cluster.counters import AuditCounters
 from ottla.cluster.security.audit.events import AuditKind
-from ottla.common.prometheus import Family, MetricKind, one
+from ottla.common.prometheus import Family, MetricKind, single_series
 
 _COUNTED = (
     ("ottla_logins_total", AuditKind.LOGIN, "Successful logins."),
@@ -19,5 +19,5 @@ def audit_families(counters: AuditCounters | None) -> Iterator[Family]:
     if counters is None:
         return
     for name, kind, meaning in _COUNTED:
-        yield one(name, MetricKind.COUNTER, meaning, counters.events[kind])
-    yield one("ottla_audit_dropped_events_total", MetricKind.COUNTER, "Events that were not logged.", counters.dropped)
+        yield single_series(name, MetricKind.COUNTER, meaning, counters.events[kind])
+    yield single_series("ottla_audit_dropped_events_total", MetricKind.COUNTER, "Events that were not logged.", counters.dropped)

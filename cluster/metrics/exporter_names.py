@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.metrics.cluster_facts import ClusterFacts, CoordinatedGroup, PartitionOffsets, total_lag
-from ottla.common.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, one
+from ottla.common.prometheus import SERIES_MAX, Family, MetricKind, Sample, escaped, labels, single_series
 from ottla.kraft.metadata.image import BrokerRegistration, PartitionRegistration
 
 PER_PARTITION = 7
@@ -27,7 +27,7 @@ async def families(facts: ClusterFacts) -> list[Family]:
     ]
     too_many = len(facts.offsets) * PER_PARTITION > SERIES_MAX
     return [
-        one("kafka_brokers", MetricKind.GAUGE, "Brokers in the cluster that are not fenced.", len(alive)),
+        single_series("kafka_brokers", MetricKind.GAUGE, "Brokers in the cluster that are not fenced.", len(alive)),
         Family("kafka_broker_info", MetricKind.ANY, "A broker and its address.", brokers),
         *await _groups(facts.groups),
         Family("kafka_topic_partitions", MetricKind.GAUGE, "Partitions of a topic.", topics),
@@ -169,7 +169,7 @@ async def _by_topic(facts: ClusterFacts) -> list[Family]:
             )
             for name, values in (("current", newest), ("oldest", oldest))
         ),
-        one(
+        single_series(
             "kafka_topic_partition_under_replicated_partition",
             MetricKind.GAUGE,
             "Partitions with a replica that is not in sync.",

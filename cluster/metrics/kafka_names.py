@@ -15,7 +15,7 @@ from ottla.cluster.metrics.cluster_counts import ClusterCounts
 from ottla.cluster.metrics.node_snapshot import NodeSnapshot, ReplicaFacts
 from ottla.cluster.metrics.tls_names import tls_families
 from ottla.common.clock import wall_ms
-from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, one
+from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, single_series
 from ottla.kraft.raft.ready import Role
 
 QUANTILES = (0.5, 0.95, 0.99, 0.999)
@@ -65,12 +65,12 @@ async def families(facts: NodeSnapshot, spelling: MetricSpelling) -> list[Family
 
 
 def _gauge(name: str, meaning: str, value: float) -> Family:
-    return one(name, MetricKind.GAUGE, meaning, value)
+    return single_series(name, MetricKind.GAUGE, meaning, value)
 
 
 def _process(facts: NodeSnapshot) -> Iterator[Family]:
     process = facts.process
-    yield one("process_cpu_seconds_total", MetricKind.COUNTER, "Processor time.", process.cpu_s)
+    yield single_series("process_cpu_seconds_total", MetricKind.COUNTER, "Processor time.", process.cpu_s)
     yield _gauge("process_resident_memory_bytes", "Memory of the process.", process.memory_bytes)
     yield _gauge("process_open_fds", "Open files and connections.", process.open_files)
     yield _gauge("process_max_fds", "The limit of open files.", process.max_files)
@@ -99,14 +99,14 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
     yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
     damaged, repaired, scrubbed_bytes, completed_ms = facts.repair
     yield _gauge("ottla_damaged_replicas", "Replicas with damage that is not repaired yet.", damaged)
-    yield one("ottla_repaired_segments_total", MetricKind.COUNTER, "Segments that a repair has replaced.", repaired)
-    yield one("ottla_scrub_read_bytes_total", MetricKind.COUNTER, "Bytes that scrubs have read.", scrubbed_bytes)
+    yield single_series("ottla_repaired_segments_total", MetricKind.COUNTER, "Segments that a repair has replaced.", repaired)
+    yield single_series("ottla_scrub_read_bytes_total", MetricKind.COUNTER, "Bytes that scrubs have read.", scrubbed_bytes)
     yield _gauge("ottla_scrub_completed_timestamp_seconds", "The end of the last scrub, or 0.", completed_ms / 1000)
     for name, meaning, value in (
         ("expired_records", "Records that Consume and Pull did not deliver after their ttl.", facts.expired_records),
         ("hot_keys", "Warnings that one key fills the read-ahead of Consume or Pull.", facts.hot_keys),
     ):
-        yield one(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
+        yield single_series(f"ottla_consume_{name}_total", MetricKind.COUNTER, meaning, value)
     yield histogram(
         "ottla_event_loop_delay_seconds",
         "Delay of timers on the event loop, which delays everything on the node.",
@@ -129,7 +129,7 @@ def _brokers_share(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Fa
     yield _gauge("kafka_log_logmanager_offlinelogdirectorycount", "1 if a log failed here.", int(counts.offline > 0))
     for name, value in (("isrshrinks", facts.isr_changes.shrinks), ("isrexpands", facts.isr_changes.expands)):
         meaning = "Replicas that left or joined an ISR."
-        yield one(f"{prefix}_{name}{spelling.meter}", spelling.meter_kind, meaning, value)
+        yield single_series(f"{prefix}_{name}{spelling.meter}", spelling.meter_kind, meaning, value)
     yield _gauge("kafka_server_kafkaserver_brokerstate", "3 while the node serves clients.", 3 if facts.ready else 2)
     for bean in (
         "kafka_network_socketserver_networkprocessoravgidle",
@@ -154,7 +154,7 @@ def _transactions(facts: NodeSnapshot) -> Iterator[Family]:
         ("timed_out", "Transactions that were aborted at their timeout.", counts.timeouts),
         ("refused", "Requests that were refused because their coordinator was full.", counts.refusals),
     ):
-        yield one(f"ottla_transactions_{name}_total", MetricKind.COUNTER, meaning, value)
+        yield single_series(f"ottla_transactions_{name}_total", MetricKind.COUNTER, meaning, value)
     yield _gauge(
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
         "Led partitions with a transaction that should have timed out five minutes ago.",
@@ -194,7 +194,7 @@ def _controller(facts: NodeSnapshot) -> Iterator[Family]:
         ("metadataerrorcount", "Metadata that could not be applied.", ERRORS_OF_METADATA),
     ):
         yield _gauge(f"{prefix}_{name}", meaning, value)
-    yield one(
+    yield single_series(
         "kafka_controller_controllerstats_uncleanleaderelections_total",
         MetricKind.COUNTER,
         "Elections that may have lost records since the cluster was created; the same on all nodes.",
@@ -218,7 +218,7 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
         yield _gauge(f"{prefix}_{name}_records_rate", meaning, facts.quorum.records_s * counts)
     for name, count in (("incoming", facts.quorum.received_bytes), ("outgoing", facts.quorum.sent_bytes)):
         channel = f"kafka_server_raftchannelmetrics_{name}_byte_total"
-        yield one(channel, MetricKind.COUNTER, "Bytes exchanged between quorum members.", count)
+        yield single_series(channel, MetricKind.COUNTER, "Bytes exchanged between quorum members.", count)
     state = {Role.LEADER: "leader", Role.FOLLOWER: "follower"}.get(status.role, "candidate")
     if facts.node_id not in {each.node_id for each in status.members if each.voter}:
         state = "observer"
@@ -233,7 +233,7 @@ def _quorum(facts: NodeSnapshot, prefix: str) -> Iterator[Family]:
     yield _gauge(f"{prefix}_last_applied_record_offset", "The metadata offset applied on this node.", offset)
     for name in ("metadata_load_error", "metadata_apply_error"):
         meaning = "Metadata that could not be applied."
-        yield one(f"{prefix}_{name}_count", MetricKind.ANY, meaning, ERRORS_OF_METADATA)
+        yield single_series(f"{prefix}_{name}_count", MetricKind.ANY, meaning, ERRORS_OF_METADATA)
 
 
 def _requests(facts: NodeSnapshot, spelling: MetricSpelling) -> Iterator[Family]:

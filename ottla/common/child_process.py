@@ -23,7 +23,7 @@ class ChildProcess:
     """Controls one process. The child must end when `connection` closes, so that it does not outlive its parent."""
 
     def __init__(self, pid: int, connection: socket.socket, reap: Callable[[], int]) -> None:
-        """reap: blocks until the process has ended, and returns its exit code. The caller closes `connection`."""
+        """`reap` blocks until the process has ended and returns its exit code. The caller closes `connection`."""
         self.pid = pid
         self.connection = connection
         self.was_stopped = False
@@ -35,16 +35,16 @@ class ChildProcess:
 
     @classmethod
     def spawn(cls, *arguments: str, **options: Any) -> "ChildProcess":
-        """Start Python, which gets its end from `parent_connection`. options: for Popen. Raises OSError.
+        """Start Python, which gets its end of the connection from `parent_connection`. Raises OSError.
 
-        Any thread may call it.
+        `options` are passed to Popen. Any thread may call this.
         """
-        ours, theirs = socket.socketpair()
-        with theirs, ExitStack() as on_failure:
-            on_failure.enter_context(ours)
-            process = _start(arguments, theirs, options)
+        parent_end, child_end = socket.socketpair()
+        with child_end, ExitStack() as on_failure:
+            on_failure.enter_context(parent_end)
+            process = _start(arguments, child_end, options)
             on_failure.pop_all()
-        return cls(process.pid, ours, process.wait)
+        return cls(process.pid, parent_end, process.wait)
 
     @property
     def has_ended(self) -> bool:
@@ -96,9 +96,9 @@ def parent_connection() -> socket.socket:
     if sys.platform == "win32":
         return socket.fromshare(sys.stdin.buffer.read())
     connection = socket.socket(fileno=os.dup(0))
-    nothing = os.open(os.devnull, os.O_RDONLY)
-    os.dup2(nothing, 0)
-    os.close(nothing)
+    devnull = os.open(os.devnull, os.O_RDONLY)
+    os.dup2(devnull, 0)
+    os.close(devnull)
     return connection
 
 

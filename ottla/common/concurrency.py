@@ -18,15 +18,16 @@ async def run_until_first_ends(*work: Coroutine[Any, Any, None]) -> None:
     Raises the error of the coroutine that failed first, and nothing if one has returned.
     """
     loop = asyncio.get_running_loop()
-    tasks = [loop.create_task(each) for each in work]
+    # Not a TaskGroup, for the reason in this module's docstring. The `finally` block cancels and awaits every task.
+    tasks = [loop.create_task(coroutine) for coroutine in work]
     try:
         await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        failed = [task for task in tasks if task.done() and not task.cancelled()]
+        ended = [task for task in tasks if task.done() and not task.cancelled()]
     finally:
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
-    for task in failed:
+    for task in ended:
         task.result()
     for task in tasks:
         if not task.cancelled():
@@ -37,8 +38,9 @@ async def run_uncancelled(work: asyncio.Future[T] | Coroutine[Any, Any, T], grac
     """Wait for a cleanup or a thread, however often this task is cancelled; the cancellation is raised afterwards.
 
     A `finally` block needs this after a task group: since Python 3.13, a group that fails while it is cancelled raises
-    its errors and cancels the next `await`. grace_s: cancel the work, too, but this much later.
+    its errors and cancels the next `await`. With `grace_s`, the work is cancelled that much later, too.
     """
+    # A TaskGroup would pass the cancellation on to the work. The loop below awaits the task.
     future = work if isinstance(work, asyncio.Future) else asyncio.get_running_loop().create_task(work)
     cancelled: asyncio.CancelledError | None = None
     while not future.done():

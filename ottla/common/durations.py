@@ -22,16 +22,16 @@ class DurationError(OttlaError, ValueError):
 def milliseconds(value: Duration, what: str) -> int:
     """Convert a duration to milliseconds.
 
-    what: the name of the parameter, for the message. Raises DurationError for anything that is not a duration, also
-    for negative and infinite ones.
+    Raises DurationError for anything else, also for a negative or infinite duration. Its message names the parameter
+    `what`.
     """
-    found_ms = _milliseconds(value)
-    if found_ms is None or not 0 <= found_ms < math.inf:
+    duration_ms = _milliseconds(value)
+    if duration_ms is None or not 0 <= duration_ms < math.inf:
         raise DurationError(
             f'{what}={value!r} is not a duration: use a number of seconds, a timedelta, or text such as "200ms", '
             '"1.5s", "2m", "1h" or "7d"'
         )
-    return round(found_ms)
+    return round(duration_ms)
 
 
 def seconds(value: Duration, what: str) -> float:
@@ -48,6 +48,6 @@ def _milliseconds(value: object) -> float | None:
         case timedelta():
             return value / timedelta(milliseconds=1)
         case str():
-            found = _TEXT.fullmatch(value.strip())
-            return None if found is None else float(found[1]) * _UNITS_MS[found[2]]
+            parts = _TEXT.fullmatch(value.strip())
+            return None if parts is None else float(parts[1]) * _UNITS_MS[parts[2]]
     return None

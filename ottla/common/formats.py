@@ -20,7 +20,7 @@ class Format:
     """A format with the versions 1, 2 and so on."""
 
     def __init__(self, name: str, levels: tuple[int, ...] = (1,)) -> None:
-        """levels: for each version, the first metadata level at which it is written."""
+        """`levels` has, for each version, the first metadata level at which it is written."""
         self.name = name
         self.levels = levels
 
@@ -29,7 +29,7 @@ class Format:
         return max(1, bisect_right(self.levels, level))
 
     def check(self, version: int, where: str) -> None:
-        """Raise UnknownFormatError unless this release reads a version. where: the file, record or node that has it."""
+        """Raise UnknownFormatError unless this release reads a version. `where` names the file, record or node."""
         if not 1 <= version <= len(self.levels):
             raise unknown_format(where, f"{self.name} version {version}")
 

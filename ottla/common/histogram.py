@@ -24,10 +24,10 @@ class Durations:
 
     def since(self, before: "Durations") -> "Durations":
         """Return what was counted since `before`, an earlier copy."""
-        found = Durations()
-        found.buckets = [now - then for now, then in zip(self.buckets, before.buckets, strict=True)]
-        found.total_ns = self.total_ns - before.total_ns
-        return found
+        difference = Durations()
+        difference.buckets = [count - earlier for count, earlier in zip(self.buckets, before.buckets, strict=True)]
+        difference.total_ns = self.total_ns - before.total_ns
+        return difference
 
     def copy(self) -> "Durations":
         """Return a copy of the present state."""
@@ -35,10 +35,10 @@ class Durations:
 
     def quantile_s(self, quantile: float) -> float:
         """Return the quantile in seconds, 0 without durations. Assumes an even distribution within each bucket."""
-        wanted, seen = quantile * self.count, 0
-        for index, inside in enumerate(self.buckets):
-            if inside and seen + inside >= wanted:
+        rank, seen = quantile * self.count, 0
+        for index, count in enumerate(self.buckets):
+            if count and seen + count >= rank:
                 low = 1 << (index - 1) if index else 0
-                return (low + ((1 << index) - low) * (wanted - seen) / inside) / 1e9
-            seen += inside
+                return (low + ((1 << index) - low) * (rank - seen) / count) / 1e9
+            seen += count
         return 0.0

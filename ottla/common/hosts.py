@@ -7,7 +7,7 @@ Host = str | int
 
 
 class Hosts:
-    """The hosts of a cluster. names: the `broker.host` of each node, "" for none."""
+    """The hosts of a cluster. `names` has the `broker.host` of each node, "" for none."""
 
     def __init__(self, names: Mapping[int, str]) -> None:
         self._names = names

@@ -20,7 +20,7 @@ class Interleaving:
     """The seeded delays of one simulated process."""
 
     def __init__(self, rng: random.Random, yield_chance: float = 0.0) -> None:
-        """yield_chance: the share of the calls of `maybe_yield` that yield."""
+        """`yield_chance` is the share of the calls of `maybe_yield` that yield."""
         self._rng = rng
         self._yield_chance = yield_chance
 

@@ -21,20 +21,23 @@ OPENMETRICS = "application/openmetrics-text; version=1.0.0; charset=utf-8"
 
 
 class MetricKind(Enum):
-    """The type of a family. ANY: the family keeps a well-known name that does not match the rules for its real type."""
+    """The type of a family."""
 
     COUNTER = "counter"
     GAUGE = "gauge"
     HISTOGRAM = "histogram"
     ANY = "untyped"
+    """The family keeps a well-known name that does not match the rules for its real type."""
 
 
 class Sample(NamedTuple):
-    """One series. labels: the result of `labels`. suffix: names a part of a histogram."""
+    """One series."""
 
     labels: str
+    """The result of the function `labels`."""
     value: float
     suffix: str = ""
+    """Names a part of a histogram."""
 
 
 class Family(NamedTuple):
@@ -56,27 +59,28 @@ def escaped(value: str) -> str:
     return value.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
 
 
-def one(name: str, kind: MetricKind, meaning: str, value: float) -> Family:
+def single_series(name: str, kind: MetricKind, meaning: str, value: float) -> Family:
     """Return a family with a single series."""
     return Family(name, kind, meaning, (Sample("", value),))
 
 
 def histogram(name: str, meaning: str, rows: list[tuple[str, Durations]], last: int = LAST_BUCKET) -> Family:
-    """Return a Prometheus histogram in seconds. rows: labels without braces, and the durations counted under them.
-    last: the largest bucket, up to 2**last nanoseconds.
+    """Return a Prometheus histogram in seconds, whose largest bucket ends at 2**last nanoseconds.
+
+    Each row has labels without braces, and the durations counted under them.
     """
     return Family(name, MetricKind.HISTOGRAM, meaning, _buckets(rows, last))
 
 
 def _buckets(rows: list[tuple[str, Durations]], last: int) -> Iterator[Sample]:
-    for where, durations in rows:
-        seen, comma = 0, "," if where else ""
-        for index, inside in enumerate(durations.buckets):
-            seen += inside
+    for label_text, durations in rows:
+        seen, comma = 0, "," if label_text else ""
+        for index, count in enumerate(durations.buckets):
+            seen += count
             if FIRST_BUCKET <= index <= last:
-                yield Sample(f'{{{where}{comma}le="{(1 << index) / 1e9}"}}', seen, "_bucket")
-        yield Sample(f'{{{where}{comma}le="+Inf"}}', durations.count, "_bucket")
-        braces = f"{{{where}}}" if where else ""
+                yield Sample(f'{{{label_text}{comma}le="{(1 << index) / 1e9}"}}', seen, "_bucket")
+        yield Sample(f'{{{label_text}{comma}le="+Inf"}}', durations.count, "_bucket")
+        braces = f"{{{label_text}}}" if label_text else ""
         yield Sample(braces, durations.total_ns / 1e9, "_sum")
         yield Sample(braces, durations.count, "_count")
 
@@ -87,7 +91,7 @@ def text(families: Iterable[Family]) -> str:
 
 
 async def render(families: Iterable[Family], *, openmetrics: bool, shared: str = "") -> list[bytes]:
-    """Render at most SERIES_MAX series. The last one counts those that were left out. shared: labels of all series."""
+    """Render at most SERIES_MAX series, each with the `shared` labels. A last one counts those that were left out."""
     slices: list[bytes] = []
     lines: list[str] = []
     shown = dropped = 0
@@ -97,8 +101,8 @@ async def render(families: Iterable[Family], *, openmetrics: bool, shared: str =
             lines += head
             head = []
             if shown < SERIES_MAX:
-                both = f"{shared[:-1]},{sample.labels[1:]}" if shared and sample.labels else shared or sample.labels
-                lines.append(f"{family.name}{sample.suffix}{both} {sample.value}")
+                all_labels = f"{shared[:-1]},{sample.labels[1:]}" if shared and sample.labels else shared or sample.labels
+                lines.append(f"{family.name}{sample.suffix}{all_labels} {sample.value}")
                 shown += 1
             else:
                 dropped += 1

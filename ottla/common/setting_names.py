@@ -25,10 +25,10 @@ def _similarity(words: list[str], candidate: list[str]) -> float:
         return 1
     if len(words) != len(candidate) or words[-1].startswith(_OTHER_UNITS):
         return 0
-    least = 1.0
-    for given, wanted in zip(words, candidate, strict=True):
-        if given != wanted:
-            least = min(least, SequenceMatcher(None, given, wanted).ratio())
-        if least < _WORD_SIMILARITY:
+    lowest = 1.0
+    for given, expected in zip(words, candidate, strict=True):
+        if given != expected:
+            lowest = min(lowest, SequenceMatcher(None, given, expected).ratio())
+        if lowest < _WORD_SIMILARITY:
             return 0
-    return least
+    return lowest

@@ -17,7 +17,7 @@ else:
 def on_stop_signal(first: Callable[[], object], *, later: Callable[[], object] | None = None) -> Iterator[None]:
     """Call `first` in the running event loop after SIGTERM or Ctrl-C. Use it in the main thread.
 
-    later: is called for each further signal. Without it, these have their default effect and end the program.
+    `later` is called for each further signal. Without it, these have their default effect and end the program.
     """
 
     def handle_first() -> None:

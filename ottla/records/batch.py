@@ -193,8 +193,8 @@ def whole_batches(
 
     Returns (bytes, offset after the last batch or -1, whether damage ended the scan). A batch that is incomplete only
     because the buffer ends is not damage. The CRC does not cover the base offset and the leader epoch, so they are
-    compared with the log's state. expected: the first base offset. after_gaps: position -> base offset, for at least
-    the batches that follow a gap. epoch_span: offset -> its leader epoch, and the offset at which that epoch ends.
+    compared with the log's state. `expected` is the first base offset, and `after_gaps` has the base offsets by
+    position, at least of the batches that follow a gap. `epoch_span` returns an offset's leader epoch and its end.
 
     This is the read path, so it creates no header objects.
     """
@@ -275,5 +275,5 @@ def empty_batch(header: BatchHeader) -> bytes:
 
 def batch_without_records(offset: int, leader_epoch: int, count: int = 1) -> bytes:
     """Return a batch that only takes `count` offsets, so that a log and its readers continue after a gap."""
-    header = BatchHeader(offset, 0, leader_epoch, MAGIC, 0, 0, count - 1, NO_TIMESTAMP, NO_TIMESTAMP, -1, -1, -1, 0)
+    header = BatchHeader(base_offset=offset, batch_length=0, partition_leader_epoch=leader_epoch, magic=MAGIC, crc=0, attributes=0, last_offset_delta=count - 1, base_timestamp=NO_TIMESTAMP, max_timestamp=NO_TIMESTAMP, producer_id=NO_PRODUCER_ID, producer_epoch=-1, base_sequence=NO_SEQUENCE, records_count=0,)
     return seal(header, b"")

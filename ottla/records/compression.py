@@ -19,7 +19,7 @@ RATIO_FREE_BYTES = 8 * 1024 * 1024
 _PIECE_BYTES = 1 << 20
 """Larger outputs are copied by the library while it holds the interpreter lock."""
 _ZSTD_WINDOW_BYTES_MAX = 1 << 25
-_ZSTD_BITE_BYTES = 512
+_ZSTD_INPUT_BYTES = 512
 _XERIAL_MAGIC = b"\x82SNAPPY\x00"
 _XERIAL_HEADER_BYTES = 16
 _XERIAL_BLOCK_BYTES = 32 * 1024
@@ -61,8 +61,8 @@ def compress(kind: Compression, data: Buffer) -> bytes:
         case Compression.NONE:
             return bytes(data)
         case Compression.GZIP:
-            packer = zlib.compressobj(6, zlib.DEFLATED, 31)
-            return packer.compress(data) + packer.flush()
+            compressor = zlib.compressobj(6, zlib.DEFLATED, 31)
+            return compressor.compress(data) + compressor.flush()
         case Compression.SNAPPY:
             return _snappy_compress(data)
         case Compression.LZ4:
@@ -121,14 +121,14 @@ def _too_large(name: str, size: int, limit: int) -> InvalidRecordError:
 
 
 def _gzip_decompress(data: Buffer, limit: int) -> bytes:
-    unpacker = zlib.decompressobj(31)
+    decompressor = zlib.decompressobj(31)
     parts, left, rest = list[bytes](), limit + 1, data
     try:
-        while left and not unpacker.eof:
-            wanted = min(left, _PIECE_BYTES)
-            parts.append(unpacker.decompress(rest, wanted))
-            left, rest = left - len(parts[-1]), unpacker.unconsumed_tail
-            if len(parts[-1]) < wanted and not unpacker.eof:
+        while left and not decompressor.eof:
+            piece_bytes = min(left, _PIECE_BYTES)
+            parts.append(decompressor.decompress(rest, piece_bytes))
+            left, rest = left - len(parts[-1]), decompressor.unconsumed_tail
+            if len(parts[-1]) < piece_bytes and not decompressor.eof:
                 raise CorruptBatchError("damaged gzip data: it ends early")
     except zlib.error as error:
         raise CorruptBatchError(f"damaged gzip data: {error}") from error
@@ -189,13 +189,13 @@ def _snappy_block(block: memoryview, limit: int) -> bytes:
 def _lz4_decompress(data: Buffer, limit: int) -> bytes:
     import lz4.frame
 
-    unpacker = lz4.frame.LZ4FrameDecompressor()
+    decompressor = lz4.frame.LZ4FrameDecompressor()
     parts, left, rest = list[bytes](), limit + 1, bytes(data)
     try:
-        while left and not unpacker.eof:
-            parts.append(unpacker.decompress(rest, max_length=min(left, _PIECE_BYTES)))
+        while left and not decompressor.eof:
+            parts.append(decompressor.decompress(rest, max_length=min(left, _PIECE_BYTES)))
             left, rest = left - len(parts[-1]), b""
-            if unpacker.needs_input and not unpacker.eof:
+            if decompressor.needs_input and not decompressor.eof:
                 raise CorruptBatchError("damaged lz4 data: it ends early")
     except (RuntimeError, EOFError) as error:
         raise CorruptBatchError(f"damaged lz4 data: {error}") from error
@@ -205,19 +205,19 @@ def _lz4_decompress(data: Buffer, limit: int) -> bytes:
 def _zstd_decompress(data: Buffer, limit: int) -> bytes:
     import zstandard
 
-    unpacker = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX).decompressobj()
+    decompressor = zstandard.ZstdDecompressor(max_window_size=_ZSTD_WINDOW_BYTES_MAX).decompressobj()
     view, parts, total = memoryview(data), list[bytes](), 0
     try:
         # Use small pieces, because the library returns the whole output of each piece at once.
-        for start in range(0, len(view), _ZSTD_BITE_BYTES):
-            if unpacker.eof:
+        for start in range(0, len(view), _ZSTD_INPUT_BYTES):
+            if decompressor.eof:
                 raise CorruptBatchError("damaged zstd data: bytes after the end of the frame")
-            parts.append(unpacker.decompress(view[start : start + _ZSTD_BITE_BYTES]))
+            parts.append(decompressor.decompress(view[start : start + _ZSTD_INPUT_BYTES]))
             total += len(parts[-1])
             if total > limit:
                 raise _too_large("zstd", len(data), limit)
     except zstandard.ZstdError as error:
         raise CorruptBatchError(f"damaged zstd data: {error}") from error
-    if not unpacker.eof:
+    if not decompressor.eof:
         raise CorruptBatchError("damaged zstd data: it ends early")
     return b"".join(parts)

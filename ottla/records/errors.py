@@ -14,16 +14,14 @@ class CorruptBatchError(OttlaError):
 
 
 class InvalidRecordError(OttlaError):
-    """The content of an intact batch breaks a rule (counts, offsets, timestamps, compacted topic without key).
-
-    records: the indexes of the invalid records, from 0; empty when the batch itself is invalid (KIP-467).
-    """
+    """The content of an intact batch breaks a rule (counts, offsets, timestamps, compacted topic without key)."""
 
     code = ErrorCode.INVALID_RECORD
 
     def __init__(self, message: str, records: tuple[int, ...] = ()) -> None:
         super().__init__(message)
         self.records = records
+        """The indexes of the invalid records, from 0; empty when the batch itself is invalid (KIP-467)."""
 
 
 class UnsupportedCompressionError(OttlaError):

@@ -13,11 +13,11 @@ from ottla.records.record import UNREADABLE, Record, unpack
 from ottla.records.stream import UnreadableBatchError
 
 HEADER = "ottla-undecodable-batch"
-"""Has the partition and the reason, as text."""
+"""The header of a placeholder. Its value has the partition and the reason, as text."""
 
 
 def placeholder(where: str, header: BatchHeader, batch: Buffer, error: Exception) -> Record:
-    """Return the placeholder of a batch. where: its partition, such as orders-0.
+    """Return the placeholder of a batch. `where` names its partition, such as orders-0.
 
     It has the batch's last offset, so it follows the records that were decoded, wherever in the batch a reader starts.
     """

@@ -317,8 +317,8 @@ KeyedRecord = tuple[int, bytes | None, bool, int, int]
 def keyed_records(header: BatchHeader, data: bytes, *, check_offsets: bool = False) -> Iterator[KeyedRecord]:
     """Decode only what compaction needs, without copying values. Raises the same errors as `decode_records`.
 
-    check_offsets: also raise an error if the offsets in the records are not their positions. These offsets would take
-    effect as soon as one record of the batch is removed.
+    With `check_offsets`, it also raises an error if the offsets in the records are not their positions. These offsets
+    would take effect as soon as one record of the batch is removed.
     """
     base_offset, base_timestamp = header.base_offset, header.base_timestamp
     stamped = header.max_timestamp if header.is_log_append_time else None

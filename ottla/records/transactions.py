@@ -24,14 +24,12 @@ class ProducerIdAndEpoch(NamedTuple):
 
 
 class Marker(NamedTuple):
-    """The control record that commits or aborts a producer's transaction in one partition.
-
-    coordinator_epoch: the leader epoch of the coordinator's partition of `__transaction_state`.
-    """
+    """The control record that commits or aborts a producer's transaction in one partition."""
 
     producer: ProducerIdAndEpoch
     commit: bool
     coordinator_epoch: int
+    """The leader epoch of the coordinator's partition of `__transaction_state`."""
 
     def batch(self, timestamp_ms: int) -> bytes:
         """Encode the marker as a control batch."""

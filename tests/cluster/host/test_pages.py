@@ -12,7 +12,7 @@ from ottla.cluster.listeners.http.router import HttpPage, HttpRequest, HttpRespo
 from ottla.cluster.node.metrics_pages import MetricsPage
 from ottla.cluster.peers.network import PeerGoneError
 from ottla.cluster.peers.rpc import PeerRpc
-from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, one
+from ottla.common.prometheus import OPENMETRICS, PLAIN, Family, MetricKind, Sample, labels, single_series
 from ottla.lab.loop import simulate
 
 
@@ -29,7 +29,7 @@ class _Node:
 
     async def families(self, _query: str) -> list[Family]:
         hostile = Family("a_total", MetricKind.COUNTER, "A.", [Sample(labels(group="\n# HELP "), 7)])
-        return [one("ottla_ready", MetricKind.GAUGE, "Ready.", 1), hostile]
+        return [single_series("ottla_ready", MetricKind.GAUGE, "Ready.", 1), hostile]
 
 
 class _Host:

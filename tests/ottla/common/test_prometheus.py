@@ -6,7 +6,7 @@ import pytest
 
 from ottla.common import prometheus
 from ottla.common.histogram import Durations
-from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, one, render
+from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, single_series, render
 
 
 def text(*families: Family, openmetrics: bool = False) -> str:
@@ -14,7 +14,7 @@ def text(*families: Family, openmetrics: bool = False) -> str:
 
 
 def test_a_counter_in_both_formats() -> None:
-    family = one("a_total", MetricKind.COUNTER, "Things.", 3)
+    family = single_series("a_total", MetricKind.COUNTER, "Things.", 3)
     assert text(family).startswith("# HELP a_total Things.\n# TYPE a_total counter\na_total 3\n")
     found = text(family, openmetrics=True)
     assert found.startswith("# HELP a Things.\n# TYPE a counter\na_total 3\n")
@@ -22,7 +22,7 @@ def test_a_counter_in_both_formats() -> None:
 
 
 def test_a_metric_whose_type_does_not_fit_its_name_is_untyped() -> None:
-    family = one("lag_sum", MetricKind.ANY, "Records.", 3)
+    family = single_series("lag_sum", MetricKind.ANY, "Records.", 3)
     assert "# TYPE lag_sum untyped\n" in text(family)
     assert "# TYPE lag_sum unknown\n" in text(family, openmetrics=True)
 
@@ -39,7 +39,7 @@ def test_excess_series_are_dropped_and_counted(monkeypatch: pytest.MonkeyPatch) 
     monkeypatch.setattr(prometheus, "SERIES_MAX", 10)
     found = text(
         Family("many", MetricKind.GAUGE, "Many.", (Sample(labels(n=n), n) for n in range(17))),
-        one("more", MetricKind.GAUGE, "More.", 1),
+        single_series("more", MetricKind.GAUGE, "More.", 1),
     )
     assert found.count("\nmany{") == 10
     assert "\nottla_metrics_dropped_series 8\n" in found
