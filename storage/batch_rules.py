@@ -45,7 +45,10 @@ class DecodingRules:
         return bool(
             self._decodes_all
             or header.attributes & _BROKER_ONLY_BITS
-            or not (self._uses_log_append_time or self._earliest <= header.base_timestamp <= header.max_timestamp <= self._latest)
+            or not (
+                self._uses_log_append_time
+                or self._earliest <= header.base_timestamp <= header.max_timestamp <= self._latest
+            )
         )
 
 
@@ -68,8 +71,8 @@ def validated(data: bytearray, config: LogConfig, now_ms: int) -> list[tuple[int
             decoded_records += header.records_count
             if decoded_records > DECODED_RECORDS_MAX:
                 raise InvalidRecordError(
-                    f"{decoded_records} records in batches that the leader must decode because of this topic's settings: "
-                    f"send at most {DECODED_RECORDS_MAX} at a time"
+                    f"{decoded_records} records in batches that the leader must decode because of this topic's "
+                    f"settings: send at most {DECODED_RECORDS_MAX} at a time"
                 )
             batches[index] = position, _validate_records(data, position, header, config, now_ms)
     return batches
@@ -127,7 +130,9 @@ def _refuses_old_timestamps(config: LogConfig) -> bool:
     return limited and config.message_timestamp_type == "CreateTime"
 
 
-def _validate_records(data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int) -> BatchHeader:
+def _validate_records(
+    data: bytearray, position: int, header: BatchHeader, config: LogConfig, now_ms: int
+) -> BatchHeader:
     """Decode the records, check them, and return the corrected header."""
     uses_log_append_time = config.message_timestamp_type == "LogAppendTime"
     if uses_log_append_time and header.is_log_append_time:

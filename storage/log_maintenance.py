@@ -71,7 +71,11 @@ class LogMaintenance:
             log.log_end_offset - 1
         ):
             return True
-        return not has_side_files or start != log.local_start_offset or append_times.needs_checkpoint(log.active, saved, now_ms)
+        return (
+            not has_side_files
+            or start != log.local_start_offset
+            or append_times.needs_checkpoint(log.active, saved, now_ms)
+        )
 
     def has_noted(self, segment: Segment) -> bool:
         """Return whether the checkpoint on the disk is newer than a segment. At a start, newer segments count as

@@ -260,7 +260,9 @@ def _load(run: _Recovery, segment: Segment, following: SegmentName | None, *, cl
     if indexes is not None and following is not None and indexes.end_offset >= end:
         segment.last_append_ms = indexes.last_append_ms
     else:
-        segment.last_append_ms = run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
+        segment.last_append_ms = (
+            run.now_ms if segment.damage else append_times.last_append_after_rescan(segment, saved, run.now_ms)
+        )
     return tail
 
 

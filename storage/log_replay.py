@@ -1,8 +1,8 @@
 """Rebuilds producer states and leader epochs from the log after a restart or a truncation."""
 
-from typing import TypeVar
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import TypeVar
 
 import msgspec
 

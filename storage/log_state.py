@@ -43,7 +43,6 @@ class LogState:
         "_published",
         "clock_ms",
         "config",
-        "truncations",
         "damage",
         "disk",
         "epochs",
@@ -60,6 +59,7 @@ class LogState:
         "purges",
         "segments",
         "sequence",
+        "truncations",
     )
 
     def __init__(

@@ -75,13 +75,13 @@ class Segment:
         "end_offset",
         "file",
         "fingerprint",
+        "has_durable_name",
+        "has_side_files",
         "has_transactions",
         "last_append_ms",
         "max_timestamp",
         "max_timestamp_offset",
         "name",
-        "has_durable_name",
-        "has_side_files",
         "size",
         "snapshot",
         "was_read",
@@ -293,7 +293,13 @@ class Segment:
     def span(self, epoch_at: EpochAt = unknown_epoch) -> Span:
         """Describe the segment's present content, for a check."""
         return Span(
-            self.base_offset, self.end_offset, 0, self.size, self.name.gaps, epoch_at=epoch_at, fingerprint=self.fingerprint
+            self.base_offset,
+            self.end_offset,
+            0,
+            self.size,
+            self.name.gaps,
+            epoch_at=epoch_at,
+            fingerprint=self.fingerprint,
         )
 
     def check(self, read: ReadAt, span: Span) -> CheckResults:

@@ -86,7 +86,9 @@ def takes_long(batches: Buffer, config: LogConfig, now_ms: int) -> bool:
         recompresses = target not in (None, header.compression)
         if count > MAX_BATCHES_PER_STEP:
             return True
-        if (recompresses or decoding_rules.must_decode(header)) and (count > 1 or _is_large(batches, begin, header, recompresses=recompresses)):
+        if (recompresses or decoding_rules.must_decode(header)) and (
+            count > 1 or _is_large(batches, begin, header, recompresses=recompresses)
+        ):
             return True
     return False
 

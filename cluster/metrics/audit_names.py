@@ -20,4 +20,6 @@ def audit_families(counters: AuditCounters | None) -> Iterator[Family]:
         return
     for name, kind, meaning in _COUNTED:
         yield single_series(name, MetricKind.COUNTER, meaning, counters.events[kind])
-    yield single_series("ottla_audit_dropped_events_total", MetricKind.COUNTER, "Events that were not logged.", counters.dropped)
+    yield single_series(
+        "ottla_audit_dropped_events_total", MetricKind.COUNTER, "Events that were not logged.", counters.dropped
+    )

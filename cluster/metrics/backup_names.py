@@ -12,13 +12,19 @@ def backup_families(facts: BackupFacts) -> Iterator[Family]:
     if facts.interval_ms:
         meaning = "The age of the newest complete restore point; without one, how long this node has waited for it."
         yield single_series("ottla_backup_age_seconds", gauge, meaning, facts.age_ms / 1000)
-        yield single_series("ottla_backup_interval_seconds", gauge, "The setting backup.interval.ms.", facts.interval_ms / 1000)
-        yield single_series("ottla_remote_bytes", gauge, "The topics' records in the cluster's object store.", facts.remote_bytes)
+        yield single_series(
+            "ottla_backup_interval_seconds", gauge, "The setting backup.interval.ms.", facts.interval_ms / 1000
+        )
+        yield single_series(
+            "ottla_remote_bytes", gauge, "The topics' records in the cluster's object store.", facts.remote_bytes
+        )
     if facts.interval_ms or facts.source_bytes or facts.losses:
         meaning = "Records left to copy from the source of a restore, or from the previous store."
         yield single_series("ottla_restore_remaining_bytes", gauge, meaning, facts.source_bytes)
         meaning = "This node's uploads, downloads and checks that have failed."
-        yield single_series("ottla_object_store_failed_requests_total", MetricKind.COUNTER, meaning, facts.failed_requests)
+        yield single_series(
+            "ottla_object_store_failed_requests_total", MetricKind.COUNTER, meaning, facts.failed_requests
+        )
         meaning = "The ranges of offsets that are lost in the object store, and partitions that must search it."
         yield single_series("ottla_remote_losses", gauge, meaning, facts.losses)
         meaning = "This node's object storage jobs that have failed with an unexpected error."

@@ -99,8 +99,12 @@ def _process(facts: NodeSnapshot) -> Iterator[Family]:
     yield _gauge("ottla_stray_log_bytes", "Disk space used by stray logs.", size_bytes)
     damaged, repaired, scrubbed_bytes, completed_ms = facts.repair
     yield _gauge("ottla_damaged_replicas", "Replicas with damage that is not repaired yet.", damaged)
-    yield single_series("ottla_repaired_segments_total", MetricKind.COUNTER, "Segments that a repair has replaced.", repaired)
-    yield single_series("ottla_scrub_read_bytes_total", MetricKind.COUNTER, "Bytes that scrubs have read.", scrubbed_bytes)
+    yield single_series(
+        "ottla_repaired_segments_total", MetricKind.COUNTER, "Segments that a repair has replaced.", repaired
+    )
+    yield single_series(
+        "ottla_scrub_read_bytes_total", MetricKind.COUNTER, "Bytes that scrubs have read.", scrubbed_bytes
+    )
     yield _gauge("ottla_scrub_completed_timestamp_seconds", "The end of the last scrub, or 0.", completed_ms / 1000)
     for name, meaning, value in (
         ("expired_records", "Records that Consume and Pull did not deliver after their ttl.", facts.expired_records),

@@ -101,7 +101,9 @@ async def render(families: Iterable[Family], *, openmetrics: bool, shared: str =
             lines += head
             head = []
             if shown < SERIES_MAX:
-                all_labels = f"{shared[:-1]},{sample.labels[1:]}" if shared and sample.labels else shared or sample.labels
+                all_labels = (
+                    f"{shared[:-1]},{sample.labels[1:]}" if shared and sample.labels else shared or sample.labels
+                )
                 lines.append(f"{family.name}{sample.suffix}{all_labels} {sample.value}")
                 shown += 1
             else:

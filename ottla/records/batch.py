@@ -275,5 +275,19 @@ def empty_batch(header: BatchHeader) -> bytes:
 
 def batch_without_records(offset: int, leader_epoch: int, count: int = 1) -> bytes:
     """Return a batch that only takes `count` offsets, so that a log and its readers continue after a gap."""
-    header = BatchHeader(base_offset=offset, batch_length=0, partition_leader_epoch=leader_epoch, magic=MAGIC, crc=0, attributes=0, last_offset_delta=count - 1, base_timestamp=NO_TIMESTAMP, max_timestamp=NO_TIMESTAMP, producer_id=NO_PRODUCER_ID, producer_epoch=-1, base_sequence=NO_SEQUENCE, records_count=0,)
+    header = BatchHeader(
+        base_offset=offset,
+        batch_length=0,
+        partition_leader_epoch=leader_epoch,
+        magic=MAGIC,
+        crc=0,
+        attributes=0,
+        last_offset_delta=count - 1,
+        base_timestamp=NO_TIMESTAMP,
+        max_timestamp=NO_TIMESTAMP,
+        producer_id=NO_PRODUCER_ID,
+        producer_epoch=-1,
+        base_sequence=NO_SEQUENCE,
+        records_count=0,
+    )
     return seal(header, b"")

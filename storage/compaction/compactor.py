@@ -190,7 +190,11 @@ class _Run:
         if log.needs_repair:
             # Tombstones must stay for the records that a repair brings back.
             return False
-        return not self._compactor.is_over and log.truncations == self._truncations and set(self._remaining).issubset(log.segments)
+        return (
+            not self._compactor.is_over
+            and log.truncations == self._truncations
+            and set(self._remaining).issubset(log.segments)
+        )
 
     async def _run_in_background(self, steps: Steps[T]) -> T:
         """Run steps in the background. Returns the result if the log has not changed in the meantime."""

@@ -25,7 +25,7 @@ def _zeros(count: int) -> "memoryview[int]":
 class LatestOffsets:
     """Records the last offset of each key from `start` on, in a table for the keys of at most `offsets` records."""
 
-    __slots__ = ("_first", "_keys", "_mask", "_offsets", "_capacity", "_second", "end_offset")
+    __slots__ = ("_capacity", "_first", "_keys", "_mask", "_offsets", "_second", "end_offset")
 
     def __init__(self, start: int, offsets: int) -> None:
         self._capacity = max(1, min(offsets, KEYS_MAX))

@@ -57,7 +57,7 @@ NO_MARKER = MarkerMetadata(-1, -1)
 class ProducerEntry:
     """One producer. `last_append_ms` is when the log received its last batch, not a record timestamp (KAFKA-9144)."""
 
-    __slots__ = ("epoch", "last_append_ms", "last_decision", "last_marker", "batches")
+    __slots__ = ("batches", "epoch", "last_append_ms", "last_decision", "last_marker")
 
     def __init__(
         self, epoch: int, batches: list[BatchMetadata], last_append_ms: int, last_marker: MarkerMetadata = NO_MARKER

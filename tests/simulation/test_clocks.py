@@ -258,7 +258,9 @@ def test_a_leader_that_boots_with_a_wrong_clock_expires_nothing(
             await cluster.fill(range(10, 20))
             await cluster.commit_offset(7)
             for broker in cluster.brokers():
-                assert broker.clock.earliest_ms() - SKEW_MAX_MS < cluster.wall_ms() < broker.clock.wall_ms() + SKEW_MAX_MS
+                assert (
+                    broker.clock.earliest_ms() - SKEW_MAX_MS < cluster.wall_ms() < broker.clock.wall_ms() + SKEW_MAX_MS
+                )
             await cluster.node(1).leave()
             cluster.node(1).clock_off_ms = 0
             await cluster.start(1, 3)

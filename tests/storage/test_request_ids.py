@@ -15,7 +15,7 @@ from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state, request_ids
 from ottla.storage.producers.producer_state import BatchMetadata, ProducerStates
-from ottla.storage.producers.request_ids import FIRST_ID, REQUESTS_MAX, KEPT_MS, RequestEntry, RequestTable, id_of
+from ottla.storage.producers.request_ids import FIRST_ID, KEPT_MS, REQUESTS_MAX, RequestEntry, RequestTable, id_of
 from tests.storage.batches import NOW_MS, batch, run, state_of
 
 

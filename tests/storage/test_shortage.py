@@ -70,7 +70,7 @@ async def test_a_write_to_the_metadata_log_can_be_repeated(tmp_path: Path) -> No
         await store.persist(deque([persist]))
     await store.persist(deque([persist]))
     await store.close()
-    disk.close_disk()
+    disk.close()
 
 
 async def test_a_peer_that_cannot_be_probed_is_not_dead() -> None:

@@ -226,7 +226,7 @@ def one_node_applies_a_metadata_record_differently(patch: pytest.MonkeyPatch) ->
     def become(original: Any, cache: MetadataCache, image: MetadataImage, *args: Any) -> Any:
         return original(cache, replace(image, unclean_elections=1) if NODE.get() == 2 else image, *args)
 
-    wrap(patch, MetadataCache, "_become", become)
+    wrap(patch, MetadataCache, "_publish", become)
 
 
 @found_by(GROUP, "overlapping-owners", "invariant")

@@ -6,7 +6,7 @@ import pytest
 
 from ottla.common import prometheus
 from ottla.common.histogram import Durations
-from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, single_series, render
+from ottla.common.prometheus import Family, MetricKind, Sample, histogram, labels, render, single_series
 
 
 def text(*families: Family, openmetrics: bool = False) -> str:
