@@ -13,13 +13,13 @@ from typing import Any
 import grpc.aio
 import msgspec
 
+from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
 from ottla.common.clock import real_time
 from ottla.embedded.journal import Journal, LogLine, format_event
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK
 from ottla.lab.nodes import ClusterState, PartitionInfo
-from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
@@ -84,7 +84,7 @@ class ProcessNodes(OutsideNodes):
             port = free_base_port(count, random.Random())
             self._cluster = LocalCluster.init(home, nodes=count, base_port=port, settings=node_settings, secure=secure)
         nodes = self._cluster.nodes
-        super().__init__(Brokers(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
+        super().__init__(KafkaClient(",".join(each.kafka for each in nodes)), [each.node_id for each in nodes])
         self._paused: set[int] = set()
         self.journal = ProcessJournal({each.node_id: each.log for each in nodes})
 

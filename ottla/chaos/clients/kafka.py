@@ -20,7 +20,7 @@ from ottla.chaos.clients.ports import (
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
-from ottla.lab.outside.brokers import Brokers
+from ottla.client.kafka.client import KafkaClient
 
 SETTINGS: dict[str, Any] = {
     "client.id": "ottla-chaos",
@@ -50,7 +50,7 @@ class KafkaWorkloadProducer:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
         own = {
-            **Brokers(setup.bootstrap).librdkafka_settings(),
+            **KafkaClient(setup.bootstrap).librdkafka_settings(),
             "acks": 1 if setup.kind.endswith("acks-1") else "all",
             "enable.idempotence": setup.kind == "kafka",
             # With 2 ms, librdkafka's threads took a third of a core more at 120 records per second.
@@ -109,7 +109,7 @@ class KafkaWorkloadConsumer:
         self._setup = setup
         self._positions = positions
         own = {
-            **Brokers(setup.bootstrap).librdkafka_settings(),
+            **KafkaClient(setup.bootstrap).librdkafka_settings(),
             # The library requires a group. Without a subscription or a commit, the cluster does not create it.
             "group.id": setup.group or setup.topic,
             "group.protocol": "consumer" if setup.kind == "kafka-848" else "classic",

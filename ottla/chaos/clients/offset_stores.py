@@ -8,15 +8,14 @@ from typing import Any
 import grpc.aio
 
 from ottla.chaos.clients.ports import ClientSetup
-from ottla.chaos.kafka_connections import KafkaConnectionPool
 from ottla.client.cluster_view import ClusterView
 from ottla.client.coordinator_link import CoordinatorLink
 from ottla.client.errors import BrokerError, ClientError
+from ottla.client.kafka.client import KafkaClient
+from ottla.client.kafka.errors import raise_for_code
 from ottla.client.kafka.listeners import address_of
-from ottla.lab.outside.brokers import check
 from ottla.v1 import common_pb2, groups_pb2, groups_pb2_grpc
 from ottla.wire.messages import offset_commit, offset_fetch
-from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
 
 TIMEOUT_S = 3.0
 
@@ -69,26 +68,26 @@ class KafkaOffsetStore:
     def __init__(self, setup: ClientSetup, rng: random.Random) -> None:
         self._setup = setup
         self._rng = rng
-        self._pool = KafkaConnectionPool(setup.sockets)
+        self._kafka = KafkaClient(setup.bootstrap, sockets=setup.sockets, timeout_s=TIMEOUT_S)
         # The ids of the bootstrap nodes are unknown. Negative numbers cannot be mistaken for them.
-        self._pool.addresses = {-number: each for number, each in enumerate(setup.bootstrap.split(","), 1)}
+        self._kafka.addresses = {-number: address for number, address in enumerate(self._kafka.bootstrap, 1)}
         self._coordinator = -1
 
     async def find_coordinator(self) -> None:
         if self._coordinator < 0:
-            node, request = self._rng.choice(list(self._pool.addresses)), FindCoordinatorRequest(key=self._setup.group)
-            found = await self._pool.call(node, request, FindCoordinatorResponse, 3, TIMEOUT_S)
-            check(found.error_code, found.error_message, "FindCoordinator")
-            self._coordinator, self._pool.addresses[found.node_id] = found.node_id, address_of(found)
+            response = await self._kafka.find_coordinator(
+                self._rng.choice(list(self._kafka.addresses)), self._setup.group
+            )
+            self._coordinator, self._kafka.addresses[response.node_id] = response.node_id, address_of(response)
 
     async def fetch_offset(self) -> int:
         topic = offset_fetch.OffsetFetchRequestTopic(name=self._setup.topic, partition_indexes=(0,))
         request = offset_fetch.OffsetFetchRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._pool.call(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7, TIMEOUT_S)
-            check(reply.error_code, None, "OffsetFetch")
+            reply = await self._kafka.call(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7)
+            raise_for_code(reply.error_code, None, "OffsetFetch")
             (found,) = reply.topics[0].partitions
-            check(found.error_code, None, "OffsetFetch")
+            raise_for_code(found.error_code, None, "OffsetFetch")
         return found.committed_offset
 
     async def commit_offset(self, offset: int) -> None:
@@ -96,11 +95,11 @@ class KafkaOffsetStore:
         topic = offset_commit.OffsetCommitRequestTopic(name=self._setup.topic, partitions=(partition,))
         request = offset_commit.OffsetCommitRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._pool.call(self._coordinator, request, offset_commit.OffsetCommitResponse, 8, TIMEOUT_S)
-            check(reply.topics[0].partitions[0].error_code, None, "OffsetCommit")
+            reply = await self._kafka.call(self._coordinator, request, offset_commit.OffsetCommitResponse, 8)
+            raise_for_code(reply.topics[0].partitions[0].error_code, None, "OffsetCommit")
 
     async def disconnect(self) -> None:
-        self._pool.disconnect()
+        self._kafka.close()
 
     @contextmanager
     def _rerouting(self) -> Iterator[None]:

@@ -4,9 +4,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple, Protocol, runtime_checkable
 
 from ottla.chaos.history import AssignOp, Polled
-from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.client.errors import ClientError
+from ottla.client.kafka.client import KafkaSockets
 from ottla.common.clock import wall_ms
 
 POLL_S = 0.5

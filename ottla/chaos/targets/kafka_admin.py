@@ -6,50 +6,52 @@ A client library does not let its caller choose the broker, and would wait for o
 from collections.abc import Mapping, Sequence
 from typing import TypeVar
 
-from ottla.chaos.kafka_connections import TRANSACTION_KEY, KafkaConnectionPool
 from ottla.chaos.targets.ports import PartitionLayout
 from ottla.client.errors import NoBrokerError
-from ottla.lab.outside.brokers import check
-from ottla.wire.messages import alter_partition_reassignments as moves
+from ottla.client.kafka.client import METADATA_VERSION, TRANSACTION_KEY, KafkaClient, metadata_request
+from ottla.client.kafka.errors import raise_for_code
 from ottla.wire.messages import create_topics, delete_records, describe_quorum
 from ottla.wire.messages.delete_groups import DeleteGroupsRequest, DeleteGroupsResponse
 from ottla.wire.messages.delete_topics import DeleteTopicsRequest, DeleteTopicsResponse
-from ottla.wire.messages.find_coordinator import FindCoordinatorRequest, FindCoordinatorResponse
-from ottla.wire.messages.metadata import MetadataRequest, MetadataRequestTopic, MetadataResponse
+from ottla.wire.messages.metadata import MetadataResponse
 from ottla.wire.schema import Request, Response
 
+QUERY_TIMEOUT_S = 1.0
 CHANGE_TIMEOUT_MS = 15_000
 
 R = TypeVar("R", bound=Response)
 
 
-class KafkaTargetAdmin(KafkaConnectionPool):
+class KafkaTargetAdmin(KafkaClient):
     """Implements TargetAdmin with requests that Apache Kafka has since 3.0."""
+
+    def __init__(self, bootstrap: str = "") -> None:
+        super().__init__(bootstrap, timeout_s=QUERY_TIMEOUT_S)
 
     async def responds(self, node: int) -> bool:
         try:
-            await self.call(node, MetadataRequest(topics=()), MetadataResponse, 7)
+            await self.metadata(node, ())
         except NoBrokerError:
             return False
         return True
 
     async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
-        request = MetadataRequest(topics=(MetadataRequestTopic(name=topic),), allow_auto_topic_creation=False)
-        found = await self.call(node, request, MetadataResponse, 7)
         return {
-            each.partition_index: PartitionLayout(each.leader_id, each.leader_epoch, each.isr_nodes, each.replica_nodes)
-            for described in found.topics
-            for each in described.partitions
+            state.partition_index: PartitionLayout(
+                state.leader_id, state.leader_epoch, state.isr_nodes, state.replica_nodes
+            )
+            for described in (await self.metadata(node, [topic])).topics
+            for state in described.partitions
         }
 
     async def under_replicated_partitions(self) -> set[str]:
         """Return the partitions of all topics that have a replica outside their ISR."""
-        found = await self._call_any(MetadataRequest(topics=None), MetadataResponse, 7)
+        metadata = await self._call_any(metadata_request(None), MetadataResponse, METADATA_VERSION)
         return {
-            f"{topic.name}-{each.partition_index}"
-            for topic in found.topics
-            for each in topic.partitions
-            if set(each.replica_nodes) - set(each.isr_nodes)
+            f"{topic.name}-{partition.partition_index}"
+            for topic in metadata.topics
+            for partition in topic.partitions
+            if set(partition.replica_nodes) - set(partition.isr_nodes)
         }
 
     async def controller(self, node: int) -> tuple[int, int]:
@@ -57,21 +59,17 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         log = describe_quorum.TopicData(topic_name="__cluster_metadata", partitions=(describe_quorum.PartitionData(),))
         request = describe_quorum.DescribeQuorumRequest(topics=(log,))
         found = await self.call(node, request, describe_quorum.DescribeQuorumResponse, 0)
-        check(found.error_code, None, "the metadata quorum")
+        raise_for_code(found.error_code, None, "the metadata quorum")
         quorum = found.topics[0].partitions[0]
-        check(quorum.error_code, None, "the metadata quorum")
+        raise_for_code(quorum.error_code, None, "the metadata quorum")
         return quorum.leader_id, quorum.leader_epoch
 
     async def coordinator(self, node: int, group: str) -> int:
-        found = await self.call(node, FindCoordinatorRequest(key=group), FindCoordinatorResponse, 2)
-        check(found.error_code, found.error_message, f"group {group}")
-        return found.node_id
+        return (await self.find_coordinator(node, group, subject=f"group {group}")).node_id
 
     async def transaction_coordinator(self, node: int, transactional_id: str) -> int:
-        request = FindCoordinatorRequest(key=transactional_id, key_type=TRANSACTION_KEY)
-        response = await self.call(node, request, FindCoordinatorResponse, 2)
-        check(response.error_code, response.error_message, f"transactional id {transactional_id}")
-        return response.node_id
+        subject = f"transactional id {transactional_id}"
+        return (await self.find_coordinator(node, transactional_id, TRANSACTION_KEY, subject=subject)).node_id
 
     async def delete_records(self, topic: str, partition: int, before_offset: int) -> None:
         layout = (await self.layouts(await self._responding_node(), topic)).get(partition)
@@ -82,7 +80,7 @@ class KafkaTargetAdmin(KafkaConnectionPool):
             topics=(delete_records.DeleteRecordsTopic(name=topic, partitions=(records,)),), timeout_ms=CHANGE_TIMEOUT_MS
         )
         response = await self.call(layout.leader, request, delete_records.DeleteRecordsResponse, 1)
-        check(response.topics[0].partitions[0].error_code, None, f"{topic}-{partition}")
+        raise_for_code(response.topics[0].partitions[0].error_code, None, f"{topic}-{partition}")
 
     async def create_topic(self, topic: str, partitions: int, replicas: int, config: Mapping[str, str]) -> None:
         configs = tuple(create_topics.CreatableTopicConfig(name=key, value=value) for key, value in config.items())
@@ -91,27 +89,20 @@ class KafkaTargetAdmin(KafkaConnectionPool):
         )
         request = create_topics.CreateTopicsRequest(topics=(new,), timeout_ms=CHANGE_TIMEOUT_MS)
         (found,) = (await self._call_any(request, create_topics.CreateTopicsResponse, 4)).topics
-        check(found.error_code, found.error_message, f"topic {topic}")
+        raise_for_code(found.error_code, found.error_message, f"topic {topic}")
 
     async def delete_topic(self, topic: str) -> None:
         request = DeleteTopicsRequest(topic_names=(topic,), timeout_ms=CHANGE_TIMEOUT_MS)
         (found,) = (await self._call_any(request, DeleteTopicsResponse, 3)).responses
-        check(found.error_code, None, f"topic {topic}")
+        raise_for_code(found.error_code, None, f"topic {topic}")
 
     async def delete_group(self, group: str) -> None:
         node = await self.coordinator(await self._responding_node(), group)
         (found,) = (await self.call(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
-        check(found.error_code, None, f"group {group}")
+        raise_for_code(found.error_code, None, f"group {group}")
 
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
-        move = moves.ReassignablePartition(partition_index=partition, replicas=tuple(replicas))
-        request = moves.AlterPartitionReassignmentsRequest(
-            timeout_ms=CHANGE_TIMEOUT_MS, topics=(moves.ReassignableTopic(name=topic, partitions=(move,)),)
-        )
-        found = await self._call_any(request, moves.AlterPartitionReassignmentsResponse, 0)
-        check(found.error_code, found.error_message, f"{topic}-{partition}")
-        moved = found.responses[0].partitions[0]
-        check(moved.error_code, moved.error_message, f"{topic}-{partition}")
+        await self.alter_reassignment(await self._responding_node(), topic, partition, replicas)
 
     async def _responding_node(self) -> int:
         for node in self.addresses:

@@ -3,9 +3,9 @@
 from collections.abc import Mapping, Sequence
 from typing import Literal, NamedTuple, Protocol, runtime_checkable
 
-from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
+from ottla.client.kafka.client import KafkaSockets
 
 TargetType = Literal["simulator", "new", "compose", "hooks"]
 """new: real processes that the test starts. hooks: any running cluster, with a shell command for each action."""

@@ -17,7 +17,6 @@ import msgspec
 
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.history import ViolationObserved
-from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario
 from ottla.chaos.targets import busy_process, node_process
@@ -26,6 +25,7 @@ from ottla.chaos.targets.impairments import Impairment
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.lossy_file_system import LossyFileSystem, can_mount
 from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
+from ottla.client.kafka.client import KafkaSockets
 from ottla.common.child_process import ChildProcess
 from ottla.common.concurrency import run_uncancelled
 from ottla.local.cluster import STOP_TIMEOUT_S
@@ -103,7 +103,7 @@ class ProcessTarget:
         for process in self._busy:
             process.connection.close()
             await process.exit_code()
-        self._admin.disconnect()
+        self._admin.close()
         for node in self._processes:
             await self.perform("kill", node)
             shutil.move(self._nodes[node].log, self._out / self._nodes[node].log.name)

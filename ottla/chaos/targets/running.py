@@ -2,14 +2,13 @@
 
 import asyncio
 
-from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.kafka_admin import KafkaTargetAdmin
 from ottla.chaos.targets.ports import TargetAdmin
 from ottla.client.errors import NoBrokerError
+from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaSockets
 from ottla.client.kafka.listeners import address_of, grpc_address
 from ottla.client.kafka.login import logged_in
-from ottla.lab.outside.brokers import TIMEOUT_S, Brokers
 from ottla.wire.errors import WireError
 
 
@@ -23,23 +22,22 @@ class RunningTarget:
         self.kafka, self.grpc = kafka, grpc
         self.is_ottla = bool(grpc)
         self.ids: tuple[int, ...] = ()
-        self._admin = KafkaTargetAdmin()
+        self._admin = KafkaTargetAdmin(kafka)
         self.admin: TargetAdmin = self._admin
 
     async def open(self) -> None:
-        brokers = (await Brokers(self.kafka).metadata(())).brokers
-        self._admin.addresses = {broker.node_id: address_of(broker) for broker in brokers}
+        brokers = (await self._admin.refresh_metadata(())).brokers
         self.ids = tuple(sorted(self._admin.addresses))
         if not self.is_ottla:
             try:
-                async with asyncio.timeout(TIMEOUT_S), logged_in(address_of(brokers[0])) as listener:
+                async with asyncio.timeout(REQUEST_TIMEOUT_S), logged_in(address_of(brokers[0])) as listener:
                     self.is_ottla = bool(await grpc_address(listener, brokers[:1]))
             except (OSError, EOFError, WireError, NoBrokerError):
                 # Such a cluster gets the longer limits of Apache Kafka. The health check reports a broker that is down.
                 self.is_ottla = False
 
     async def close(self) -> None:
-        self._admin.disconnect()
+        self._admin.close()
 
     async def under_replicated_partitions(self) -> set[str]:
         return await self._admin.under_replicated_partitions()

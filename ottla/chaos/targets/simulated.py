@@ -7,7 +7,6 @@ from typing import cast
 import msgspec
 
 from ottla.chaos.history import ViolationObserved
-from ottla.chaos.kafka_connections import KafkaSockets
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ChaosScenario, SimulatorOptions
 from ottla.chaos.targets.impairments import ImpairedClock, ImpairedDisk, Impairment, Impairments
@@ -16,6 +15,7 @@ from ottla.client.admin import Admin
 from ottla.client.channels import CHANNELS
 from ottla.client.cluster_view import ClusterView
 from ottla.client.errors import NoBrokerError
+from ottla.client.kafka.client import KafkaSockets
 from ottla.client.randomness import SEEDS
 from ottla.cluster.clocks.cluster_clock import SystemClock
 from ottla.cluster.coordination.placement import partition_for

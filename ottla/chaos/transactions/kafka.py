@@ -13,8 +13,8 @@ from ottla.chaos.history import TransactionWrite
 from ottla.chaos.transactions import kafka_process
 from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
 from ottla.client.errors import ClientError
+from ottla.client.kafka.client import KafkaClient
 from ottla.common.child_process import ChildProcess
-from ottla.lab.outside.brokers import Brokers
 
 REPLY_BYTES = 4096
 
@@ -25,7 +25,9 @@ class KafkaTransactionalProducer:
     def __init__(self, setup: ProcessorSetup) -> None:
         self._input = setup.client.topic, setup.partition
         # Without a connection to each broker, the library looks for a coordinator only twice a second.
-        common = SETTINGS | Brokers(setup.client.bootstrap).librdkafka_settings() | {"enable.sparse.connections": False}
+        common = (
+            SETTINGS | KafkaClient(setup.client.bootstrap).librdkafka_settings() | {"enable.sparse.connections": False}
+        )
         if "oauth_cb" in common:
             raise ChaosError("the processor `kafka` cannot log in with a token: use a password or a certificate")
         timeout_ms = round(1000 * setup.workload.timeout_seconds)

@@ -16,11 +16,11 @@ from typing import Any, NamedTuple, TypeVar
 from ottla.chaos.clients.simulated_kafka.producer import BACKOFF_MAX_S, BACKOFF_S, RETRIED
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.chaos.history import TransactionWrite
-from ottla.chaos.kafka_connections import TRANSACTION_KEY
 from ottla.chaos.transactions.ports import CALL_TIMEOUT_S, ProcessorSetup
 from ottla.client.errors import ClientError, NoBrokerError
+from ottla.client.kafka.client import TRANSACTION_KEY
+from ottla.client.kafka.errors import raise_for_code
 from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import check
 from ottla.records.record import BatchBuilder
 from ottla.wire.messages import add_partitions_to_txn as add_partitions
 from ottla.wire.messages import txn_offset_commit as offset_commit
@@ -74,7 +74,7 @@ class SimTransactionalProducer:
 
     async def kill(self) -> None:
         for router in (self._coordinator, self._group, *self._leaders.values()):
-            router.pool.disconnect()
+            router.close()
 
     async def committed_offset(self) -> int:
         return await self._retry(partial(self._group.committed_offset, self._setup.partition))
@@ -163,7 +163,7 @@ class SimTransactionalProducer:
         if isinstance(request, ProduceRequest):
             return await self._produce(request)
         router = self._group if isinstance(request, offset_commit.TxnOffsetCommitRequest) else self._coordinator
-        ask, version = router.ask_coordinator, 3 if self._is_classic else 5
+        ask, version = router.call_coordinator, 3 if self._is_classic else 5
         result: Any
         with router.rerouting():
             match request:
@@ -180,9 +180,9 @@ class SimTransactionalProducer:
                 case _:
                     added = await ask(request, add_partitions.AddPartitionsToTxnResponse, version)
                     (result,) = added.results_by_topic_v3_and_below[0].results_by_partition
-                    check(result.partition_error_code, None, type(request).__name__)
+                    raise_for_code(result.partition_error_code, None, type(request).__name__)
                     return result
-            check(result.error_code, None, type(request).__name__)
+            raise_for_code(result.error_code, None, type(request).__name__)
         return result
 
     async def _produce(self, request: ProduceRequest) -> object:
@@ -192,7 +192,7 @@ class SimTransactionalProducer:
         router, version = self._leaders[topic], 10 if self._is_classic else 12
         with router.rerouting(partition):
             leader, _ = await router.leader(partition)
-            response = await router.pool.call(leader, request, ProduceResponse, version, TIMEOUT_S)
+            response = await router.call(leader, request, ProduceResponse, version)
             (result,) = response.responses[0].partition_responses
-            check(result.error_code, result.error_message, "Produce")
+            raise_for_code(result.error_code, result.error_message, "Produce")
         return result

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 
 from ottla.client.admin import Admin
 from ottla.client.errors import ClientError, NoBrokerError
+from ottla.client.kafka.client import KafkaClient
 from ottla.client.kafka.listeners import address_of, grpc_address
 from ottla.client.kafka.login import logged_in
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.cluster import Cluster
 from ottla.lab.loop_thread import LoopThread
-from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.wire.messages.metadata import MetadataResponseBroker
 
@@ -75,30 +75,28 @@ class ExternalCluster:
             raise MissingKafkaClientError(
                 f"an external cluster needs confluent-kafka: pip install 'ottla[testing]' ({error})"
             ) from None
-        brokers, grpc = await _brokers(self._bootstrap)
-        found = sorted((await brokers.metadata([])).brokers, key=lambda each: each.node_id)
-        nodes = OutsideNodes(brokers, [each.node_id for each in found])
-        topics = self._topics = OutsideTopics(brokers)
-        grpc, kafka = grpc or await _grpc_listeners(found), ",".join(address_of(each) for each in found)
+        client, grpc = await _connect(self._bootstrap)
+        brokers = sorted((await client.refresh_metadata([])).brokers, key=lambda each: each.node_id)
+        nodes = OutsideNodes(client, [each.node_id for each in brokers])
+        topics = self._topics = OutsideTopics(client)
+        grpc, kafka = grpc or await _grpc_listeners(brokers), ",".join(address_of(each) for each in brokers)
         # The random part avoids names that earlier runs or other programs have used.
         numbers = map(f"{secrets.token_hex(NAME_BYTES)}-{{}}".format, itertools.count(1))
-        return Cluster(
-            thread, nodes, topics, grpc, kafka, self._name, numbers, librdkafka=brokers.librdkafka_settings()
-        )
+        return Cluster(thread, nodes, topics, grpc, kafka, self._name, numbers, librdkafka=client.librdkafka_settings())
 
     async def _end(self) -> None:
         if self._topics is not None:
             await self._topics.close()
 
 
-async def _brokers(bootstrap: str) -> tuple[Brokers, str]:
+async def _connect(bootstrap: str) -> tuple[KafkaClient, str]:
     """Connect to the Kafka listeners. A gRPC listener in `bootstrap` reports their addresses; the second value is
     then `bootstrap`, and otherwise "". Raises NoBrokerError.
     """
-    found = Brokers(bootstrap)
+    client = KafkaClient(bootstrap)
     try:
-        await found.metadata([])
-        return found, ""
+        await client.refresh_metadata([])
+        return client, ""
     except NoBrokerError as error:
         refusal = error
     try:
@@ -109,7 +107,7 @@ async def _brokers(bootstrap: str) -> tuple[Brokers, str]:
     addresses = [each.kafka_address for each in nodes if each.kafka_address]
     if not addresses:
         raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
-    return Brokers(",".join(addresses)), bootstrap
+    return KafkaClient(",".join(addresses)), bootstrap
 
 
 async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:

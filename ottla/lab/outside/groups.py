@@ -7,8 +7,8 @@ from confluent_kafka import ConsumerGroupState, ConsumerGroupTopicPartitions, Co
 from confluent_kafka.admin import AdminClient, MemberAssignment, MemberDescription  # type: ignore[attr-defined]
 
 from ottla.client.group_facts import GroupFacts, MemberFacts, PartitionFacts
+from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import TopicPartition
-from ottla.lab.outside.brokers import retry_while_unavailable
 from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions, completed
 
 ATTEMPT_S = 3.0

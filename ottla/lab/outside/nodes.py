@@ -4,9 +4,11 @@
 from collections.abc import Sequence
 from typing import NoReturn
 
+from ottla.client.kafka.client import KafkaClient
+from ottla.client.records import TopicPartition
 from ottla.lab.interception import Interception
-from ottla.lab.nodes import ClusterState, FaultUnavailableError
-from ottla.lab.outside.brokers import Brokers, states
+from ottla.lab.nodes import ClusterState, FaultUnavailableError, PartitionInfo
+from ottla.wire.messages.metadata import MetadataResponse
 
 
 class OutsideNodes:
@@ -14,8 +16,8 @@ class OutsideNodes:
 
     refusal = "an external cluster does not support faults; use `ottla.Embedded`"
 
-    def __init__(self, brokers: Brokers, ids: Sequence[int]) -> None:
-        self._brokers = brokers
+    def __init__(self, client: KafkaClient, ids: Sequence[int]) -> None:
+        self._client = client
         self._ids = tuple(ids)
 
     @property
@@ -38,8 +40,8 @@ class OutsideNodes:
 
     async def state(self) -> ClusterState:
         """Return the state from the brokers' metadata. Apache Kafka reports a random broker as the controller."""
-        found = await self._brokers.metadata()
-        return ClusterState(found.controller_id, states(found))
+        found = await self._client.refresh_metadata()
+        return ClusterState(found.controller_id, partition_states(found))
 
     async def kill(self, *nodes: int) -> None:
         """Refuse to kill nodes."""
@@ -91,3 +93,14 @@ class OutsideNodes:
 
     def _refuse(self) -> NoReturn:
         raise FaultUnavailableError(self.refusal)
+
+
+def partition_states(metadata: MetadataResponse) -> dict[TopicPartition, PartitionInfo]:
+    """Return the state of all partitions in a Metadata response."""
+    return {
+        TopicPartition(topic.name or "", partition.partition_index): PartitionInfo(
+            partition.leader_id, partition.isr_nodes, partition.replica_nodes
+        )
+        for topic in metadata.topics
+        for partition in topic.partitions
+    }

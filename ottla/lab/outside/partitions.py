@@ -13,10 +13,12 @@ from confluent_kafka.admin import AdminClient, OffsetSpec  # type: ignore[attr-d
 
 from ottla.client.errors import ClientError, NoBrokerError, NoPartitionError
 from ottla.client.json_records import JsonRecord
+from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
+from ottla.client.kafka.errors import broker_error, raise_for_code, retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
 from ottla.errors import ErrorCode
 from ottla.lab.nodes import PartitionInfo
-from ottla.lab.outside.brokers import TIMEOUT_S, Brokers, broker_error, check, retry_while_unavailable, states
+from ottla.lab.outside.nodes import partition_states
 from ottla.lab.topics import too_few
 from ottla.records.key_partition import partition_for_key
 
@@ -64,9 +66,11 @@ def refusal(error: KafkaError, subject: str) -> ClientError:
 class Partitions:
     """Sends and reads records. Raises BrokerError if a broker refuses a request."""
 
-    def __init__(self, brokers: Brokers, admin: AdminClient, settings: Mapping[str, str | int | float | bool]) -> None:
+    def __init__(
+        self, client: KafkaClient, admin: AdminClient, settings: Mapping[str, str | int | float | bool]
+    ) -> None:
         """settings: of every client, such as the bootstrap addresses."""
-        self._brokers = brokers
+        self._client = client
         self._admin = admin
         self._settings = settings
         self._producer = Producer({**settings, **PRODUCER})
@@ -81,16 +85,16 @@ class Partitions:
         """Return the partitions of topics. All of the topics must exist."""
 
         async def ask() -> dict[TopicPartition, PartitionInfo]:
-            found = await self._brokers.metadata(topics)
+            found = await self._client.refresh_metadata(topics)
             for topic in found.topics:
-                check(topic.error_code, None, f"topic {topic.name}")
-            return states(found)
+                raise_for_code(topic.error_code, None, f"topic {topic.name}")
+            return partition_states(found)
 
         return await retry_while_unavailable(ask)
 
     async def known(self, topics: Collection[str]) -> dict[TopicPartition, PartitionInfo]:
         """Return the partitions of those topics that exist."""
-        return states(await self._brokers.metadata(sorted(topics)))
+        return partition_states(await self._client.refresh_metadata(sorted(topics)))
 
     async def offsets(self, wanted: Iterable[TopicPartition], which: OffsetSpec) -> dict[TopicPartition, int]:
         """Return the earliest or latest offsets of partitions."""
@@ -173,7 +177,7 @@ async def _find_leader(consumer: Consumer, where: confluent_kafka.TopicPartition
 
     async def ask() -> None:
         try:
-            await asyncio.to_thread(consumer.get_watermark_offsets, where, TIMEOUT_S)
+            await asyncio.to_thread(consumer.get_watermark_offsets, where, REQUEST_TIMEOUT_S)
         except KafkaException as error:
             raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
 

@@ -14,32 +14,32 @@ from ottla.client.errors import NoBrokerError
 from ottla.client.group_diagnosis import diagnose
 from ottla.client.group_facts import GroupFacts
 from ottla.client.json_records import JsonRecord
+from ottla.client.kafka.client import REQUEST_TIMEOUT_S, KafkaClient
+from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import ConsumerRecord, TopicPartition
-from ottla.lab.outside.brokers import TIMEOUT_S, Brokers, check, retry_while_unavailable, states
 from ottla.lab.outside.groups import Groups
+from ottla.lab.outside.nodes import partition_states
 from ottla.lab.outside.partitions import Partitions, completed, refusal
 from ottla.lab.topics import DIAGNOSIS_S
 from ottla.lab.waiting import ConditionWait
-from ottla.wire.messages import alter_partition_reassignments as moves
 
-MOVE_VERSION = 0
 CHANGE_S = 10.0
 
 
 class OutsideTopics:
     """A TopicClient that uses the Kafka protocol. It deletes the topics that it created at the end."""
 
-    def __init__(self, brokers: Brokers) -> None:
-        """brokers: with known addresses."""
+    def __init__(self, client: KafkaClient) -> None:
+        """Take over a client that knows the addresses of the brokers."""
         # Calls raise their errors, so librdkafka does not print them, too.
         settings: dict[str, str | int | float | bool] = {
-            **brokers.librdkafka_settings(),
-            "socket.timeout.ms": int(TIMEOUT_S * 1000),
+            **client.librdkafka_settings(),
+            "socket.timeout.ms": int(REQUEST_TIMEOUT_S * 1000),
             "log_level": 0,
         }
-        self._brokers = brokers
+        self._client = client
         self._admin = AdminClient(settings)
-        self._partitions = Partitions(brokers, self._admin, settings)
+        self._partitions = Partitions(client, self._admin, settings)
         self._groups = Groups(self._admin, self._partitions)
         self._made: set[str] = set()
 
@@ -48,8 +48,9 @@ class OutsideTopics:
         # If the cluster has been stopped meanwhile, there is nothing left to delete.
         with suppress(NoBrokerError):
             if self._made:
-                await self._brokers.metadata([])
+                await self._client.refresh_metadata([])
                 await asyncio.to_thread(wait, self._admin.delete_topics(sorted(self._made)).values())
+        self._client.close()
         await self._partitions.close()
         await asyncio.to_thread(self._admin.__exit__, None, None, None)
 
@@ -65,8 +66,8 @@ class OutsideTopics:
 
     async def _stale_broker(self, topic: str) -> str:
         """Name a broker that does not know a topic or its leaders yet, and would refuse requests for it."""
-        for broker in (await self._brokers.metadata([])).brokers:
-            known = states(await self._brokers.metadata_of(broker.node_id, [topic]))
+        for broker in (await self._client.refresh_metadata([])).brokers:
+            known = partition_states(await self._client.metadata(broker.node_id, [topic]))
             if not known or any(each.leader < 0 for each in known.values()):
                 return f"broker {broker.node_id} does not"
         return ""
@@ -96,19 +97,9 @@ class OutsideTopics:
     async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it."""
         subject = f"{where.topic}-{where.partition}"
-        controller = (await self._brokers.metadata([])).controller_id
-        order = (node, *(each for each in replicas if each != node))
-        partition = moves.ReassignablePartition(partition_index=where.partition, replicas=order)
-        topic = moves.ReassignableTopic(name=where.topic, partitions=(partition,))
-        moved = await self._brokers.call(
-            controller,
-            moves.AlterPartitionReassignmentsRequest(topics=(topic,), timeout_ms=int(CHANGE_S * 1000)),
-            moves.AlterPartitionReassignmentsResponse,
-            MOVE_VERSION,
-        )
-        check(moved.error_code, moved.error_message, subject)
-        for each in (each for topic in moved.responses for each in topic.partitions):
-            check(each.error_code, each.error_message, subject)
+        controller = (await self._client.refresh_metadata([])).controller_id
+        order = (node, *(replica for replica in replicas if replica != node))
+        await self._client.alter_reassignment(controller, where.topic, where.partition, order)
         election = self._admin.elect_leaders(ElectionType.PREFERRED, [confluent_kafka.TopicPartition(*where)])
         for failure in (await completed(election, subject)).values():
             if failure is not None and failure.args[0].code() != KafkaError.ELECTION_NOT_NEEDED:

@@ -4,12 +4,12 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any
 
+from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
 from ottla.embedded.process_nodes import newest_state
 from ottla.lab.faults import in_sync
 from ottla.lab.known_state import state_of
 from ottla.lab.nodes import ClusterState, PartitionInfo
-from ottla.lab.outside.brokers import Brokers
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.v1 import admin_pb2 as pb
 
@@ -62,7 +62,7 @@ class ScriptedNodes(OutsideNodes):
     """Nodes that return the next scripted state on each query."""
 
     def __init__(self, *states: ClusterState) -> None:
-        super().__init__(Brokers(""), ALL)
+        super().__init__(KafkaClient(""), ALL)
         self.left = list(states)
 
     async def state(self) -> ClusterState:

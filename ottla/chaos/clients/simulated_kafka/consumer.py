@@ -5,11 +5,11 @@ from collections.abc import Collection, Iterator, Mapping
 
 from ottla.chaos.clients.ports import FOLLOWER_RACK, POLL_S, ClientSetup, MemberPositions, as_text
 from ottla.chaos.clients.simulated_kafka.members import SimClassicMember, SimConsumerMember, SimGroupMember
-from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
+from ottla.chaos.clients.simulated_kafka.router import KafkaRouter
 from ottla.chaos.history import Polled
 from ottla.client.errors import ClientError
+from ottla.client.kafka.errors import raise_for_code
 from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import check
 from ottla.records.batch import iter_headers
 from ottla.records.record import Record, decode_batch
 from ottla.records.stream import end_offset
@@ -48,7 +48,7 @@ class SimKafkaConsumer:
             if self._member is not None:
                 await self._member.leave_group()
         finally:
-            self._router.pool.disconnect()
+            self._router.close()
 
     def own_partitions(self, partitions: Collection[int]) -> None:
         revoked = [each for each in self._fetches if each not in partitions]
@@ -107,13 +107,13 @@ class SimKafkaConsumer:
             topics=(FetchTopic(topic=self._setup.topic, partitions=(wanted,)),),
             rack_id=FOLLOWER_RACK if self._setup.kind == "kafka-follower" else "",
         )
-        response = await self._router.pool.call(node, request, FetchResponse, 12, TIMEOUT_S)
-        check(response.error_code, None, "Fetch")
+        response = await self._router.call(node, request, FetchResponse, 12)
+        raise_for_code(response.error_code, None, "Fetch")
         (found,) = response.responses[0].partitions
         if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and node == leader:
             # As with auto.offset.reset=earliest. The checkers report the jump.
             self._next[partition] = await self._earliest_offset(leader, partition)
-        check(found.error_code, None, "Fetch")
+        raise_for_code(found.error_code, None, "Fetch")
         if found.preferred_read_replica >= 0:
             self._read_replicas[partition] = found.preferred_read_replica
         records = [each for each in _committed_records(found) if each.offset >= offset]
@@ -125,9 +125,9 @@ class SimKafkaConsumer:
         wanted = list_offsets.ListOffsetsPartition(partition_index=partition, timestamp=EARLIEST)
         topic = list_offsets.ListOffsetsTopic(name=self._setup.topic, partitions=(wanted,))
         request = list_offsets.ListOffsetsRequest(replica_id=-1, isolation_level=READ_COMMITTED, topics=(topic,))
-        response = await self._router.pool.call(leader, request, list_offsets.ListOffsetsResponse, 6, TIMEOUT_S)
+        response = await self._router.call(leader, request, list_offsets.ListOffsetsResponse, 6)
         (listed,) = response.topics[0].partitions
-        check(listed.error_code, None, "ListOffsets")
+        raise_for_code(listed.error_code, None, "ListOffsets")
         return listed.offset
 
 

@@ -9,8 +9,8 @@ from typing import Protocol
 from ottla.chaos.clients.ports import ClientSetup, FatalClientError
 from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.errors import ClientError
+from ottla.client.kafka.errors import raise_for_code
 from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import check
 from ottla.wire import consumer_protocol as protocol
 from ottla.wire.messages import consumer_group_heartbeat as kip848
 from ottla.wire.messages import offset_commit
@@ -100,9 +100,9 @@ class SimGroupMember:
             topics=(offset_commit.OffsetCommitRequestTopic(name=self._setup.topic, partitions=partitions),),
         )
         with self._router.rerouting():
-            response = await self._router.ask_coordinator(request, offset_commit.OffsetCommitResponse, 9)
+            response = await self._router.call_coordinator(request, offset_commit.OffsetCommitResponse, 9)
             for each in response.topics[0].partitions:
-                check(each.error_code, None, "OffsetCommit")
+                raise_for_code(each.error_code, None, "OffsetCommit")
 
 
 class SimClassicMember(SimGroupMember):
@@ -113,7 +113,7 @@ class SimClassicMember(SimGroupMember):
             await self._sync_group(await self._join_group())
             return
         request = HeartbeatRequest(group_id=self._setup.group, generation_id=self._epoch, member_id=self._member_id)
-        _check_expected((await self._router.ask_coordinator(request, HeartbeatResponse, 4)).error_code, "Heartbeat")
+        _check_expected((await self._router.call_coordinator(request, HeartbeatResponse, 4)).error_code, "Heartbeat")
 
     async def _join_group(self) -> JoinGroupResponse:
         topics = protocol.write(protocol.ConsumerProtocolSubscription(topics=(self._setup.topic,)), protocol.VERSION)
@@ -125,13 +125,13 @@ class SimClassicMember(SimGroupMember):
             protocol_type=protocol.PROTOCOL_TYPE,
             protocols=(JoinGroupRequestProtocol(name="roundrobin", metadata=topics),),
         )
-        found = await self._router.ask_coordinator(request, JoinGroupResponse, 7, REBALANCE_MS / 1000 + TIMEOUT_S)
+        found = await self._router.call_coordinator(request, JoinGroupResponse, 7, REBALANCE_MS / 1000 + TIMEOUT_S)
         if found.error_code == ErrorCode.MEMBER_ID_REQUIRED and not self._member_id:
             self._member_id = found.member_id
             return await self._join_group()
         if found.error_code == ErrorCode.UNKNOWN_MEMBER_ID:
             self._member_id = ""
-        check(found.error_code, None, "JoinGroup")
+        raise_for_code(found.error_code, None, "JoinGroup")
         self._member_id = found.member_id
         return found
 
@@ -148,7 +148,7 @@ class SimClassicMember(SimGroupMember):
             member_id=self._member_id,
             assignments=tuple(assignments),
         )
-        found = await self._router.ask_coordinator(request, SyncGroupResponse, 4)
+        found = await self._router.call_coordinator(request, SyncGroupResponse, 4)
         _check_expected(found.error_code, "SyncGroup")
         shares = protocol.read(protocol.ConsumerProtocolAssignment, found.assignment).assigned_partitions
         self._epoch = joined.generation_id
@@ -156,7 +156,7 @@ class SimClassicMember(SimGroupMember):
 
     async def _send_leave(self) -> None:
         request = LeaveGroupRequest(group_id=self._setup.group, member_id=self._member_id)
-        await self._router.ask_coordinator(request, LeaveGroupResponse, 2)
+        await self._router.call_coordinator(request, LeaveGroupResponse, 2)
 
 
 class SimConsumerMember(SimGroupMember):
@@ -171,7 +171,7 @@ class SimConsumerMember(SimGroupMember):
         if not self._epoch:
             self._owned = ()
         found = await self._send_heartbeat(self._epoch)
-        check(found.error_code, found.error_message, "ConsumerGroupHeartbeat")
+        raise_for_code(found.error_code, found.error_message, "ConsumerGroupHeartbeat")
         self._epoch = found.member_epoch
         if found.assignment is not None:
             self._owned = tuple(
@@ -192,10 +192,10 @@ class SimConsumerMember(SimGroupMember):
             subscribed_topic_names=(self._setup.topic,),
             topic_partitions=self._owned,
         )
-        return await self._router.ask_coordinator(request, kip848.ConsumerGroupHeartbeatResponse, 1)
+        return await self._router.call_coordinator(request, kip848.ConsumerGroupHeartbeatResponse, 1)
 
 
 def _check_expected(code: int, request: str) -> None:
     if code not in EXPECTED_IN_GENERATION:
         raise FatalClientError(f"Kafka's clients do not expect the error {code} in a response to {request}")
-    check(code, None, request)
+    raise_for_code(code, None, request)

@@ -14,15 +14,15 @@ from ottla.chaos.clients.simulated_kafka.router import TIMEOUT_S, KafkaRouter
 from ottla.client.batches import MAX_IN_FLIGHT
 from ottla.client.errors import ClientError, NoBrokerError
 from ottla.client.kafka.connection import BrokerConnection
+from ottla.client.kafka.errors import RETRIABLE, raise_for_code
 from ottla.errors import ErrorCode
-from ottla.lab.outside.brokers import PASSING, check
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder
 from ottla.wire.errors import WireError
 from ottla.wire.messages.init_producer_id import InitProducerIdRequest, InitProducerIdResponse
 from ottla.wire.messages.produce import PartitionProduceData, ProduceRequest, ProduceResponse, TopicProduceData
 
-RETRIED = PASSING | {
+RETRIED = RETRIABLE | {
     NoBrokerError.code,
     ErrorCode.REQUEST_TIMED_OUT,
     ErrorCode.KAFKA_STORAGE_ERROR,
@@ -43,7 +43,7 @@ class SimKafkaProducer:
         """Do nothing: requests open their connections."""
 
     async def disconnect(self) -> None:
-        self._router.pool.disconnect()
+        self._router.close()
         for sender in self._senders:
             sender.drop_connection()
 
@@ -113,15 +113,16 @@ class _BatchSender:
             self._unsent[:0] = self._begin_epoch()
             self._state = "draining"
         if self._is_idempotent and self._producer_id < 0:
-            response = await self._router.call_any(InitProducerIdRequest(), InitProducerIdResponse, 4)
-            check(response.error_code, None, "InitProducerId")
+            with self._router.any_node() as node:
+                response = await self._router.call(node, InitProducerIdRequest(), InitProducerIdResponse, 4)
+            raise_for_code(response.error_code, None, "InitProducerId")
             self._producer_id = response.producer_id
         leader, _ = await self._router.leader(self._partition)
         if self._connection is None or leader != self._leader:
             self.drop_connection()
             try:
                 async with asyncio.timeout(TIMEOUT_S):
-                    self._leader, self._connection = leader, await self._router.pool.open_connection(leader)
+                    self._leader, self._connection = leader, await self._router.open_connection(leader)
             except OSError as error:
                 raise NoBrokerError(f"node {leader}: {str(error) or 'no response'}") from error
         self._state = "sending"
@@ -185,7 +186,7 @@ class _BatchSender:
         if outcome.error_code == ErrorCode.OUT_OF_ORDER_SEQUENCE_NUMBER and batch is not self._unacknowledged[0]:
             self._state = "bumping-epoch"
             return
-        check(outcome.error_code, outcome.error_message, "Produce")
+        raise_for_code(outcome.error_code, outcome.error_message, "Produce")
         while (earlier := self._unacknowledged.popleft()) is not batch:
             self._results |= dict.fromkeys(earlier.values, -1)
         self._results |= {value: offset for offset, value in enumerate(batch.values, outcome.base_offset)}

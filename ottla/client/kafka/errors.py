@@ -1,0 +1,57 @@
+"""Turns the error codes of the Kafka protocol into exceptions, and retries requests after the retriable ones."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, cast
+
+from ottla.client.errors import BrokerError, ClientError
+from ottla.errors import ErrorCode
+from ottla.v1 import common_pb2
+
+RETRY_TIMEOUT_S = 10.0
+RETRY_BACKOFF_S = 0.05
+RETRIABLE = frozenset(
+    {
+        ErrorCode.UNKNOWN_TOPIC_OR_PARTITION,
+        ErrorCode.LEADER_NOT_AVAILABLE,
+        ErrorCode.NOT_LEADER_OR_FOLLOWER,
+        ErrorCode.COORDINATOR_LOAD_IN_PROGRESS,
+        ErrorCode.COORDINATOR_NOT_AVAILABLE,
+        ErrorCode.NOT_COORDINATOR,
+        ErrorCode.NOT_ENOUGH_REPLICAS,
+        ErrorCode.NOT_CONTROLLER,
+        ErrorCode.FENCED_LEADER_EPOCH,
+        ErrorCode.UNKNOWN_LEADER_EPOCH,
+        ErrorCode.OFFSET_NOT_AVAILABLE,
+    }
+)
+"""After these errors the broker has not carried out the request, and a retry may succeed."""
+
+T = TypeVar("T")
+
+
+def raise_for_code(code: int, message: str | None, subject: str) -> None:
+    """Raise BrokerError for every code but 0. Its message begins with the subject of the request."""
+    if code:
+        raise broker_error(code, message, subject)
+
+
+def broker_error(code: int, message: str | None, subject: str) -> BrokerError:
+    """Return the error for a code of the Kafka protocol."""
+    is_known = code in ErrorCode.__members__.values()
+    reason = message or ("refused" if is_known else f"refused with Kafka's error {code}")
+    text, known_code = f"{subject}: {reason}", cast("Any", code if is_known else 0)
+    return BrokerError(common_pb2.Error(code=known_code, message=text, retriable=code in RETRIABLE))
+
+
+async def retry_while_unavailable(attempt: Callable[[], Awaitable[T]]) -> T:
+    """Repeat an attempt while it fails with a retriable error. Raises the last error after `RETRY_TIMEOUT_S`."""
+    loop = asyncio.get_running_loop()
+    deadline_s = loop.time() + RETRY_TIMEOUT_S
+    while True:
+        try:
+            return await attempt()
+        except ClientError as error:
+            if not error.retriable or loop.time() > deadline_s:
+                raise
+        await asyncio.sleep(RETRY_BACKOFF_S)
