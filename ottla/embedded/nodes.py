@@ -16,7 +16,7 @@ from ottla.embedded.node import Address, EmbeddedNode
 from ottla.lab.interception import Interception
 from ottla.lab.interceptor import Interceptions
 from ottla.lab.known_state import state_of
-from ottla.lab.nodes import ClusterState, FaultUnavailableError
+from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes, perform_on_all
 from ottla.lab.pausable_loop import PausableLoop
 from ottla.local.layout import HOST, KAFKA_OFFSET, PEER_OFFSET, voters
 from ottla.local.ports import free_base_port
@@ -38,8 +38,8 @@ that would happen seconds later, in the middle of another test.
 """
 
 
-class EmbeddedNodes:
-    """Implements lab.Nodes. Must be used in the event loop in which it was created."""
+class EmbeddedNodes(Nodes):
+    """Runs the nodes and injects their faults. It must be used in the event loop in which it was created."""
 
     def __init__(
         self, count: int, settings: Mapping[str, str], folder: Path | None, security: SecurityFiles | None = None
@@ -84,7 +84,7 @@ class EmbeddedNodes:
             )
 
     @property
-    def ids(self) -> Sequence[int]:
+    def ids(self) -> tuple[int, ...]:
         """Return the ids of all nodes."""
         return tuple(self._nodes)
 
@@ -118,28 +118,41 @@ class EmbeddedNodes:
         brokers = [broker for node in self._reachable_nodes if (broker := self._broker(node))]
         return state_of(brokers, self._full)
 
-    async def kill(self, *nodes: int) -> None:
-        """Kill nodes, and wait until they have ended."""
-        for node in nodes:
-            self.resume(node)
-        await asyncio.gather(*(self._nodes[node].kill() for node in nodes))
+    @property
+    def links(self) -> Links:
+        """Return the links between the nodes."""
+        return self._links
 
-    async def cut_power(self, *nodes: int) -> None:
-        """Kill nodes, and lose the unsynced data of their disks."""
-        disks = [self._disk(node) for node in nodes]
-        for disk in disks:
-            disk.crash()
-        await self.kill(*nodes)
+    async def perform(self, action: Action, node: int) -> None:
+        """Perform an action on a node. After a kill, wait until the node has ended."""
+        match action:
+            case "kill":
+                await self.perform("resume", node)
+                await self._nodes[node].kill()
+            case "power-cut":
+                self._disk(node).crash()
+                await self.perform("kill", node)
+            case "start":
+                if self._nodes[node].node is None:
+                    self._nodes[node].launch()
+            case "pause":
+                self._paused.add(node)
+                self._loop.pause(node)
+            case "resume":
+                self._paused.discard(node)
+                self._loop.resume(node)
+            case "fill-disk":
+                self._disk(node).capacity = self._disk(node).used_bytes()
+                self._full.add(node)
+            case "free-disk":
+                self._disk(node).capacity = None
+                self._full.discard(node)
+            case _:
+                raise FaultUnavailableError(f"embedded nodes do not support the action {action}")
 
-    async def start(self, *nodes: int) -> None:
-        """Start nodes, and wait until they serve."""
-        starting = [self._nodes[node] for node in nodes if self._nodes[node].node is None]
-        for each in starting:
-            each.launch()
-        if len(self.reachable) <= len(self._nodes) // 2:
-            return
-        # A node that another fault disconnects may not serve before that fault ends.
-        starting = [each for each in starting if each.node_id in self.without_faults]
+    async def wait_until_serving(self, nodes: Sequence[int]) -> None:
+        """Wait until these nodes serve clients, except those that another fault cuts off. Raises EmbeddedError."""
+        starting = [self._nodes[node] for node in nodes if node in self.without_faults]
         try:
             async with asyncio.timeout(START_TIMEOUT_S):
                 await asyncio.gather(*(each.serving() for each in starting))
@@ -151,41 +164,8 @@ class EmbeddedNodes:
 
     async def close_nodes(self) -> None:
         """Stop all nodes. In-memory data is lost."""
-        await self.kill(*self._nodes)
+        await perform_on_all(self, "kill", self.ids)
         grpc.aio.shutdown_grpc_aio()
-
-    def pause(self, node: int) -> None:
-        """Stop a node from sending and receiving."""
-        self._paused.add(node)
-        self._loop.pause(node)
-
-    def resume(self, node: int) -> None:
-        """Resume a paused node."""
-        self._paused.discard(node)
-        self._loop.resume(node)
-
-    def cut(self, source: int, target: int) -> None:
-        """Drop all messages from one node to another."""
-        self._links.cut(source, target)
-
-    def heal(self, source: int, target: int) -> None:
-        """Deliver messages between the nodes again."""
-        self._links.heal(source, target)
-
-    def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """Delay messages from one node to another."""
-        self._links.slow_down(source, target, by_s)
-
-    def fill_disk(self, node: int) -> None:
-        """Make a node's disk full."""
-        disk = self._disk(node)
-        disk.capacity = disk.used_bytes()
-        self._full.add(node)
-
-    def free_disk(self, node: int) -> None:
-        """Free the space of a node's disk."""
-        self._disk(node).capacity = None
-        self._full.discard(node)
 
     def intercept(self, interception: Interception) -> None:
         """Intercept responses to Kafka clients."""

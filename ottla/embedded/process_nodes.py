@@ -4,7 +4,7 @@ killed with SIGKILL.
 
 import asyncio
 import random
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -19,7 +19,7 @@ from ottla.common.clock import real_time
 from ottla.embedded.journal import Journal, LogLine, format_event
 from ottla.embedded.node import Address
 from ottla.embedded.nodes import QUICK
-from ottla.lab.nodes import ClusterState, PartitionInfo
+from ottla.lab.nodes import Action, ClusterState, PartitionInfo, perform_on_all
 from ottla.lab.outside.nodes import OutsideNodes
 from ottla.local import processes
 from ottla.local.cluster import LocalCluster
@@ -112,32 +112,31 @@ class ProcessNodes(OutsideNodes):
         known = {node.node_id: found for node, found in zip(nodes, answers, strict=True) if found is not None}
         return newest_state(known)
 
-    async def kill(self, *nodes: int) -> None:
-        """Kill nodes with SIGKILL."""
-        running = [node for node in nodes if processes.pid(self._cluster.node(node)) is not None]
-        await asyncio.gather(*(asyncio.to_thread(self._cluster.kill, node) for node in running))
+    async def perform(self, action: Action, node: int) -> None:
+        """Start a node, or send it SIGKILL, SIGSTOP or SIGCONT."""
+        match action:
+            case "kill":
+                if processes.pid(self._cluster.node(node)) is not None:
+                    await asyncio.to_thread(self._cluster.kill, node)
+            case "start":
+                if processes.pid(self._cluster.node(node)) is None:
+                    self._cluster.start(node)
+            case "pause":
+                self._paused.add(node)
+                self._cluster.pause(node)
+            case "resume":
+                self._cluster.resume(node)
+                self._paused.discard(node)
+            case _:
+                self._refuse()
 
-    async def start(self, *nodes: int) -> None:
-        """Start nodes, and wait until they serve."""
-        for node in nodes:
-            if processes.pid(self._cluster.node(node)) is None:
-                self._cluster.start(node)
-        if len(self.reachable) > len(self.ids) // 2:
-            await self._cluster.wait_serving(nodes)
-
-    def pause(self, node: int) -> None:
-        """Pause a node with SIGSTOP."""
-        self._paused.add(node)
-        self._cluster.pause(node)
-
-    def resume(self, node: int) -> None:
-        """Resume a node with SIGCONT."""
-        self._cluster.resume(node)
-        self._paused.discard(node)
+    async def wait_until_serving(self, nodes: Sequence[int]) -> None:
+        """Wait until these nodes serve clients."""
+        await self._cluster.wait_serving(nodes)
 
     async def close_nodes(self) -> None:
         """Stop all nodes."""
-        await self.kill(*self.ids)
+        await perform_on_all(self, "kill", self.ids)
         if self._temporary is not None:
             self._temporary.cleanup()
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from typing import Protocol
 
 from ottla.lab.interception import Interception
-from ottla.lab.nodes import ClusterState, Nodes
+from ottla.lab.nodes import Action, ClusterState, Nodes, perform_on_all
 from ottla.lab.waiting import ConditionWait
 
 MAX_WAIT_S = 60.0
@@ -29,58 +29,55 @@ class Fault(Protocol):
         ...
 
 
-class Kill:
-    """Kills nodes."""
+class NodeFault:
+    """The base class of faults that begin with one action on their victims, and end with another."""
+
+    begin_action: Action
+    end_action: Action
+    causes_failover = False
 
     def __init__(self, nodes: Nodes, *victims: int) -> None:
+        """Without victims, the fault affects all nodes."""
         self._nodes = nodes
-        self._victims = victims
+        self._victims = victims or nodes.ids
 
     async def inject(self) -> None:
-        """Kill the nodes, and wait until other nodes lead their partitions."""
-        await self._nodes.kill(*self._victims)
-        await led_by_others(self._nodes, self._victims)
+        """Begin the fault. If it causes a failover, wait until other nodes lead the victims' partitions."""
+        await perform_on_all(self._nodes, self.begin_action, self._victims)
+        if self.causes_failover:
+            await led_by_others(self._nodes, self._victims)
 
     async def end(self) -> None:
-        """Start the nodes again, and wait until they are in sync."""
-        await self._nodes.start(*self._victims)
+        """End the fault, and wait until the victims are in sync."""
+        if self.end_action == "start":
+            await self._nodes.start(*self._victims)
+        else:
+            await perform_on_all(self._nodes, self.end_action, self._victims)
         await in_sync(self._nodes, self._victims)
 
 
-class PowerCut:
+class Kill(NodeFault):
+    """Kills nodes, so that others take over."""
+
+    begin_action, end_action, causes_failover = "kill", "start", True
+
+
+class PowerCut(NodeFault):
     """Cuts the power of machines. Data that was not yet synced to disk is lost."""
 
-    def __init__(self, nodes: Nodes, *victims: int) -> None:
-        """victims: the affected nodes; all nodes when none is named."""
-        self._nodes = nodes
-        self._victims = victims or tuple(nodes.ids)
-
-    async def inject(self) -> None:
-        """Cut the power."""
-        await self._nodes.cut_power(*self._victims)
-
-    async def end(self) -> None:
-        """Start the nodes again, and wait until they are in sync."""
-        await self._nodes.start(*self._victims)
-        await in_sync(self._nodes, self._victims)
+    begin_action, end_action = "power-cut", "start"
 
 
-class Pause:
+class Pause(NodeFault):
     """Freezes a node, so that others take over."""
 
-    def __init__(self, nodes: Nodes, victim: int) -> None:
-        self._nodes = nodes
-        self._victim = victim
+    begin_action, end_action, causes_failover = "pause", "resume", True
 
-    async def inject(self) -> None:
-        """Pause the node, and wait until other nodes lead its partitions."""
-        self._nodes.pause(self._victim)
-        await led_by_others(self._nodes, [self._victim])
 
-    async def end(self) -> None:
-        """Resume the node, and wait until it is in sync."""
-        self._nodes.resume(self._victim)
-        await in_sync(self._nodes, [self._victim])
+class FullDisk(NodeFault):
+    """Fills the disk of a node, so that it cannot store more records."""
+
+    begin_action, end_action = "fill-disk", "free-disk"
 
 
 class CutLinks:
@@ -95,12 +92,12 @@ class CutLinks:
     async def inject(self) -> None:
         """Cut the links."""
         for link in self._links:
-            self._nodes.cut(*link)
+            self._nodes.links.cut(*link)
 
     async def end(self) -> None:
         """Restore the links, and wait until the victims are in sync."""
         for link in self._links:
-            self._nodes.heal(*link)
+            self._nodes.links.heal(*link)
         await in_sync(self._nodes, self._victims)
 
 
@@ -142,24 +139,7 @@ class Slow:
 
     def _add(self, by_s: float) -> None:
         for way in both_ways(self._victim, self._nodes.ids):
-            self._nodes.slow_down(*way, by_s)
-
-
-class FullDisk:
-    """Fills the disk of a node, so that it cannot store more records."""
-
-    def __init__(self, nodes: Nodes, victim: int) -> None:
-        self._nodes = nodes
-        self._victim = victim
-
-    async def inject(self) -> None:
-        """Fill the disk."""
-        self._nodes.fill_disk(self._victim)
-
-    async def end(self) -> None:
-        """Free the disk, and wait until the node is in sync."""
-        self._nodes.free_disk(self._victim)
-        await in_sync(self._nodes, [self._victim])
+            self._nodes.links.slow_down(*way, by_s)
 
 
 class Intercept:
@@ -187,11 +167,6 @@ def both_ways(node: int, others: Sequence[int]) -> list[tuple[int, int]]:
     """Return the directed links between a node and each of the others, in both directions."""
     ends = [(node, other) for other in others if other != node]
     return [way for one, other in ends for way in ((one, other), (other, one))]
-
-
-def has_majority(nodes: Nodes) -> bool:
-    """Return whether enough nodes can reach each other to elect a leader."""
-    return len(nodes.reachable) > len(nodes.ids) // 2
 
 
 async def led_by_others(nodes: Nodes, victims: Sequence[int]) -> None:
@@ -235,7 +210,7 @@ async def _wait_until(
 ) -> None:
     """Wait until there is no obstacle. Give up early when a majority or one of the needed nodes is missing."""
     waiting = ConditionWait(what, MAX_WAIT_S)
-    while has_majority(nodes) and nodes.without_faults >= needed:
+    while nodes.has_majority and nodes.without_faults >= needed:
         waiting.record_obstacle(obstacle(await nodes.state()))
         if waiting.over:
             return

@@ -1,11 +1,27 @@
-"""The operations that faults need from a cluster. Embedded, simulated and real processes implement them."""
+"""The interface through which tests and chaos runs inject faults into embedded, simulated and real nodes."""
 
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple, Protocol
+import asyncio
+from collections.abc import Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Literal, NamedTuple, Protocol
 
 from ottla.client.records import TopicPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.interception import Interception
+
+if TYPE_CHECKING:
+    from ottla.cluster.peers.links import Links
+
+Action = Literal[
+    "kill", "stop", "power-cut", "start", "upgrade", "pause", "resume", "fill-disk", "free-disk", "move", "recover"
+]
+"""What can be done to one node. The hooks of `ottla chaos` have the same names.
+
+- "kill" ends the process at once, "stop" shuts it down in a controlled way, and "power-cut" also loses unsynced data.
+- "start" starts a node that is down, and "upgrade" starts it with a newer release. Neither waits until it serves.
+- "pause" freezes the process until "resume". Its connections stay open.
+- "fill-disk" leaves no free space until "free-disk".
+- "move" gives a stopped node another address, and "recover" runs `ottla quorum recover` on it.
+"""
 
 
 class FaultUnavailableError(OttlaError):
@@ -15,31 +31,50 @@ class FaultUnavailableError(OttlaError):
 
 
 class PartitionInfo(NamedTuple):
-    """The current state of a partition. leader: -1 while there is none. isr: the in-sync replicas."""
+    """The current state of a partition."""
 
     leader: int
+    """It is -1 while there is no leader."""
     isr: tuple[int, ...]
     replicas: tuple[int, ...]
 
 
 class ClusterState(NamedTuple):
-    """The newest metadata that any reachable node has.
-
-    controller: -1 while there is none. without_lease: reachable nodes whose session the controller has not confirmed,
-    for example since they were paused. It may be about to remove them from the in-sync replicas.
-    """
+    """The newest metadata that any reachable node has."""
 
     controller: int
+    """It is -1 while there is no controller."""
     partitions: Mapping[TopicPartition, PartitionInfo]
     without_lease: frozenset[int] = frozenset()
+    """Reachable nodes whose session the controller has not confirmed. It may be about to remove them from the ISRs."""
 
 
-class Nodes(Protocol):
-    """A cluster whose nodes can be subjected to faults. An unsupported fault raises FaultUnavailableError."""
+class FaultTarget(Protocol):
+    """A cluster whose nodes can be subjected to faults."""
 
     @property
-    def ids(self) -> Sequence[int]:
+    def ids(self) -> tuple[int, ...]:
         """Return the ids of all nodes, including those that are not running."""
+        ...
+
+    async def perform(self, action: Action, node: int) -> None:
+        """Perform an action on a node. Raises OttlaError if it fails, or if the cluster does not support it."""
+        ...
+
+
+async def perform_on_all(target: FaultTarget, action: Action, nodes: Iterable[int]) -> None:
+    """Perform an action on several nodes at once. An error for one node does not keep it from the others."""
+    for error in await asyncio.gather(*(target.perform(action, node) for node in nodes), return_exceptions=True):
+        if error is not None:
+            raise error
+
+
+class Nodes(FaultTarget, Protocol):
+    """Adds what a test needs to wait for the effect of a fault. An unsupported fault raises FaultUnavailableError."""
+
+    @property
+    def links(self) -> "Links":
+        """Return the links between the nodes, which faults cut and delay."""
         ...
 
     @property
@@ -60,44 +95,20 @@ class Nodes(Protocol):
         """Return the current state of the cluster."""
         ...
 
-    async def kill(self, *nodes: int) -> None:
-        """Kill nodes at once, without a controlled shutdown."""
-        ...
-
-    async def cut_power(self, *nodes: int) -> None:
-        """Kill nodes at once. Data that was not yet synced to disk is lost."""
-        ...
+    @property
+    def has_majority(self) -> bool:
+        """Return whether enough nodes can reach each other to elect a leader."""
+        return len(self.reachable) > len(self.ids) // 2
 
     async def start(self, *nodes: int) -> None:
         """Start nodes and wait until they serve clients. Returns at once while there is no majority."""
-        ...
+        for node in nodes:
+            await self.perform("start", node)
+        if self.has_majority:
+            await self.wait_until_serving(nodes)
 
-    def pause(self, node: int) -> None:
-        """Freeze a node. Its connections stay open."""
-        ...
-
-    def resume(self, node: int) -> None:
-        """Let a paused node continue."""
-        ...
-
-    def cut(self, source: int, target: int) -> None:
-        """Cut the link from one node to another."""
-        ...
-
-    def heal(self, source: int, target: int) -> None:
-        """Undo one `cut`."""
-        ...
-
-    def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """Add a delay from one node to another. A negative number reduces it."""
-        ...
-
-    def fill_disk(self, node: int) -> None:
-        """Fill a node's disk."""
-        ...
-
-    def free_disk(self, node: int) -> None:
-        """Free the space on a node's disk."""
+    async def wait_until_serving(self, nodes: Sequence[int]) -> None:
+        """Wait until these nodes serve clients, except those that another fault cuts off."""
         ...
 
     def intercept(self, interception: Interception) -> None:

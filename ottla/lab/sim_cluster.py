@@ -10,6 +10,7 @@ from ottla.cluster.counters import NodeCounters
 from ottla.cluster.node.broker import Broker
 from ottla.cluster.node.environment import BrokerEnvironment
 from ottla.cluster.node.lifecycle import Lifecycle
+from ottla.cluster.peers.links import Links
 from ottla.cluster.replication.disk_guard import RESERVE_BYTES
 from ottla.cluster.settings.endpoints import Endpoint
 from ottla.cluster.settings.node_config import NodeConfig
@@ -21,7 +22,7 @@ from ottla.lab.interception import Interception
 from ottla.lab.known_state import state_of
 from ottla.lab.loop import SimLoop
 from ottla.lab.network import SimNetwork, SimPeerNetwork
-from ottla.lab.nodes import ClusterState, FaultUnavailableError
+from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes
 from ottla.lab.object_store import SimObjectStores
 from ottla.lab.pausable_loop import NODE
 from ottla.lab.process_disk import ProcessDisk
@@ -196,8 +197,8 @@ class SimNode:
         return self._task.exception()
 
 
-class SimCluster:
-    """Implements Nodes with simulated nodes 1 to n. One seed determines all randomness, in a stream for each name."""
+class SimCluster(Nodes):
+    """Runs the simulated nodes 1 to n. One seed determines all randomness, in a stream for each name."""
 
     has_kafka = False
     """Whether the nodes have Kafka listeners."""
@@ -279,7 +280,7 @@ class SimCluster:
     # Nodes.
 
     @property
-    def ids(self) -> Sequence[int]:
+    def ids(self) -> tuple[int, ...]:
         return tuple(node.node_id for node in self.nodes)
 
     @property
@@ -303,27 +304,51 @@ class SimCluster:
     async def state(self) -> ClusterState:
         return state_of([each for each in self.brokers() if each.node_id in self._reachable_nodes])
 
+    @property
+    def links(self) -> Links:
+        return self.network.links
+
+    async def perform(self, action: Action, node: int) -> None:
+        machine = self.node(node)
+        match action:
+            case "kill":
+                await machine.kill()
+            case "power-cut":
+                await machine.cut_power()
+            case "start":
+                if not machine.alive:
+                    machine.start()
+            case "pause":
+                self.pause(node)
+            case "resume":
+                self.resume(node)
+            case "fill-disk":
+                machine.disk.capacity = machine.disk.used_bytes() + RESERVE_BYTES - 1
+            case "free-disk":
+                machine.disk.capacity = None
+            case _:
+                raise FaultUnavailableError(f"only a chaos run supports the action {action}")
+
+    async def wait_until_serving(self, nodes: Sequence[int]) -> None:
+        awaited = [self.node(node) for node in nodes if node in self.without_faults]
+        description = f"nodes {', '.join(map(str, nodes))} to serve clients"
+        await until(lambda: all(node.serves for node in awaited), FOUNDING_S, description)
+
+    def intercept(self, interception: Interception) -> None:
+        raise FaultUnavailableError(f"{interception}: simulated nodes do not intercept requests; use `ottla.Embedded`")
+
+    def let_through(self, interception: Interception) -> None:
+        """Do nothing: no request is ever intercepted."""
+
+    # Shorthands for tests that inject their faults by hand.
+
     async def kill(self, *nodes: int) -> None:
-        for each in nodes:
-            await self.node(each).kill()
+        for node in nodes:
+            await self.node(node).kill()
 
     async def cut_power(self, *nodes: int) -> None:
-        for each in nodes:
-            await self.node(each).cut_power()
-
-    async def start(self, *nodes: int) -> None:
-        for each in nodes:
-            if not self.node(each).alive:
-                self.node(each).start()
-        if len(self.reachable) <= self.size // 2:
-            return
-        # A node that another fault cuts off may not serve clients before that fault has ended.
-        awaited = [self.node(each) for each in nodes if each in self.without_faults]
-        await until(
-            lambda: all(each.serves for each in awaited),
-            FOUNDING_S,
-            f"nodes {', '.join(map(str, nodes))} to serve clients",
-        )
+        for node in nodes:
+            await self.node(node).cut_power()
 
     def pause(self, node: int) -> None:
         self.node(node).is_paused = True
@@ -346,19 +371,6 @@ class SimCluster:
 
     def slow_down(self, source: int, target: int, by_s: float) -> None:
         self.network.links.slow_down(source, target, by_s)
-
-    def fill_disk(self, node: int) -> None:
-        disk = self.node(node).disk
-        disk.capacity = disk.used_bytes() + RESERVE_BYTES - 1
-
-    def free_disk(self, node: int) -> None:
-        self.node(node).disk.capacity = None
-
-    def intercept(self, interception: Interception) -> None:
-        raise FaultUnavailableError(f"{interception}: simulated nodes do not intercept requests; use `ottla.Embedded`")
-
-    def let_through(self, interception: Interception) -> None:
-        """Do nothing: no request is ever intercepted."""
 
 
 async def until(condition: Any, timeout_s: float, what: str) -> None:

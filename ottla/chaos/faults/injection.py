@@ -13,6 +13,7 @@ from ottla.chaos.observer import ClusterObserver
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.scenario import ReplicaDamage
 from ottla.chaos.targets.ports import ChaosTarget, OwnedTarget
+from ottla.lab.nodes import Action, perform_on_all
 
 FAILOVER_POLL_S = 0.02
 
@@ -48,12 +49,9 @@ class Injection:
         assert isinstance(self.target, OwnedTarget)
         return self.target
 
-    async def perform(self, action: str) -> None:
-        """Perform an action on all nodes at once. An error for one node does not keep it from the others."""
-        actions = (self.target.perform(action, each) for each in self.nodes)
-        for error in await asyncio.gather(*actions, return_exceptions=True):
-            if error is not None:
-                raise error
+    async def perform(self, action: Action) -> None:
+        """Perform an action on all nodes of the fault at once."""
+        await perform_on_all(self.target, action, self.nodes)
 
     async def read_topic(self, timeout_s: float) -> None:
         """Let a new consumer read the test's topic from its start. It must receive records every `timeout_s`."""

@@ -7,6 +7,7 @@ from ottla.chaos.errors import ChaosError
 from ottla.chaos.faults.injection import FaultKind, Injection
 from ottla.chaos.targets.impairments import CLIENTS, Impairment
 from ottla.cluster.settings.node_config import NodeConfig
+from ottla.lab.nodes import Action
 
 RUNNING_SHARE = 0.1
 STALLS_S = (0.09, 0.3)
@@ -19,11 +20,11 @@ class ProcessFault(FaultKind):
 
     can_wait_for_failover = True
 
-    def __init__(self, begin: str, end: str) -> None:
-        self.actions = begin, end
+    def __init__(self, begin: Action, end: Action) -> None:
+        self.actions = self._begin_and_end = begin, end
 
     async def apply_fault(self, injection: Injection) -> str:
-        begin, end = self.actions
+        begin, end = self._begin_and_end
         try:
             await injection.perform(begin)
             probes = asyncio.gather(*map(injection.target.admin.responds, injection.nodes))

@@ -20,6 +20,7 @@ from ottla.chaos.targets import packet_loss
 from ottla.chaos.targets.ports import ACTIONS, TargetType
 from ottla.chaos.targets.running import RunningTarget
 from ottla.client.security.client_config import ENVIRONMENT_VARIABLE
+from ottla.lab.nodes import Action
 
 PROJECT_LABEL, SERVICE_LABEL = "com.docker.compose.project", "com.docker.compose.service"
 ONE_OFF_LABEL = "com.docker.compose.oneoff"
@@ -97,7 +98,7 @@ class ComposeTarget(RunningTarget):
         await super().close()
         self._api.close()
 
-    async def perform(self, action: str, node: int) -> None:
+    async def perform(self, action: Action, node: int) -> None:
         async with self._changing:
             await _in_thread(f"{action} of node {node} has failed", self._perform, action, node)
             if action in ("kill", "stop"):
@@ -105,7 +106,7 @@ class ComposeTarget(RunningTarget):
             elif action == "start":
                 await self._drop_packets()
 
-    def _perform(self, action: str, node: int) -> None:
+    def _perform(self, action: Action, node: int) -> None:
         container = self._containers[node]
         getattr(self._api, METHODS[action])(container)
         if action == "kill":

@@ -13,6 +13,7 @@ from pathlib import Path
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.targets.ports import ACTIONS, TargetType
 from ottla.chaos.targets.running import RunningTarget
+from ottla.lab.nodes import Action
 from ottla.local.cluster import LocalCluster
 
 HOOK_TIMEOUT_S = 120.0
@@ -33,7 +34,7 @@ class HookTarget(RunningTarget):
         self.actions = frozenset(hooks)
         self.description = f"the cluster at {kafka}"
 
-    async def perform(self, action: str, node: int) -> None:
+    async def perform(self, action: Action, node: int) -> None:
         host = self._admin.addresses[node].rpartition(":")[0]
         command = self._hooks[action].replace("{node}", str(node)).replace("{host}", shlex.quote(host))
         # A pipe would stay open as long as a broker that the hook starts.

@@ -6,6 +6,7 @@ from typing import Literal, NamedTuple, Protocol, runtime_checkable
 from ottla.chaos.recorder import HistoryRecorder
 from ottla.chaos.targets.impairments import Impairment
 from ottla.client.kafka.client import KafkaSockets
+from ottla.lab.nodes import FaultTarget
 
 TargetType = Literal["simulator", "new", "compose", "hooks"]
 """new: real processes that the test starts. hooks: any running cluster, with a shell command for each action."""
@@ -55,24 +56,22 @@ class TargetAdmin(Protocol):
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None: ...
 
 
-class ChaosTarget(Protocol):
-    """A cluster under test.
-
-    grpc, kafka: bootstrap addresses; grpc may be empty. sockets: None for TCP. actions: those that `perform` supports,
-    and "reclaim" and "cut-links" if these faults are possible. watches: the violations that `watch` records.
-    All but `target_type` and `actions` may be unknown before `open`.
-    """
+class ChaosTarget(FaultTarget, Protocol):
+    """A cluster under test. All fields but `target_type` and `actions` may be unknown before `open`."""
 
     target_type: TargetType
     is_ottla: bool
     description: str
-    ids: tuple[int, ...]
     grpc: str
+    """The bootstrap addresses for gRPC; empty if the test may use only the Kafka protocol."""
     kafka: str
     sockets: KafkaSockets | None
+    """None means TCP."""
     admin: TargetAdmin
     actions: frozenset[str]
+    """The actions that `perform` supports, and "reclaim" and "cut-links" if these faults are possible."""
     watches: tuple[str, ...]
+    """The violations that `watch` records."""
 
     async def open(self) -> None:
         """Start the cluster, or connect to it. Raises OttlaError."""
@@ -80,13 +79,6 @@ class ChaosTarget(Protocol):
 
     async def close(self) -> None:
         """Stop what `open` has started, even if it has failed."""
-        ...
-
-    async def perform(self, action: str, node: int) -> None:
-        """Do one of kill, stop, power-cut, start, upgrade, pause, resume. Raises ChaosError.
-
-        For a stopped node, move changes its address, and recover does what `ottla quorum recover` does.
-        """
         ...
 
     def has_joined(self, node: int) -> bool:

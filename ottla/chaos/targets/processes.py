@@ -28,6 +28,7 @@ from ottla.chaos.targets.ports import ACTIONS, TargetAdmin, TargetType
 from ottla.client.kafka.client import KafkaSockets
 from ottla.common.child_process import ChildProcess
 from ottla.common.concurrency import run_uncancelled
+from ottla.lab.nodes import Action
 from ottla.local.cluster import STOP_TIMEOUT_S
 from ottla.local.layout import LocalNode, write_configs
 from ottla.local.ports import free_base_port
@@ -114,7 +115,7 @@ class ProcessTarget:
         if self._folder is not None:
             await asyncio.to_thread(shutil.rmtree, self._folder)
 
-    async def perform(self, action: str, node: int) -> None:
+    async def perform(self, action: Action, node: int) -> None:
         process = self._processes[node]
         if action == "start":
             if process.has_ended:

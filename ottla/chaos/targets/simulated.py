@@ -32,6 +32,7 @@ from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.kraft.recovery import continue_as_only_voter
 from ottla.kraft.store import RaftStore
 from ottla.lab.invariants.watch import InvariantWatch
+from ottla.lab.nodes import Action
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, SimNode, StillRunningError
 from ottla.storage.disk import Disk
@@ -112,28 +113,18 @@ class SimulatedTarget:
         for node in self.ids:
             await self.perform("kill", node)
 
-    async def perform(self, action: str, node: int) -> None:
+    async def perform(self, action: Action, node: int) -> None:
         self._collect_crashes()
         try:
             await self._perform(action, node)
         except StillRunningError as error:
             self._crashes.append(str(error))
 
-    async def _perform(self, action: str, node: int) -> None:
+    async def _perform(self, action: Action, node: int) -> None:
         machine = self.cluster.node(node)
         match action:
-            case "kill":
-                await machine.kill()
             case "stop":
                 await machine.leave(self.cluster.options.safe_stop_seconds)
-            case "power-cut":
-                await machine.cut_power()
-            case "pause":
-                self.cluster.pause(node)
-            case "resume":
-                self.cluster.resume(node)
-            case "start" if not machine.alive:
-                machine.start()
             case "move":
                 host, port = machine.address.split(":")
                 machine.address = f"{host}:{int(port) + 1}"
@@ -144,6 +135,8 @@ class SimulatedTarget:
                 )
                 await store.close()
                 self.invariants.forget_quorum()
+            case _:
+                await self.cluster.perform(action, node)
 
     def has_joined(self, node: int) -> bool:
         machine = self.cluster.node(node)

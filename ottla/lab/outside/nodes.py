@@ -7,12 +7,12 @@ from typing import NoReturn
 from ottla.client.kafka.client import KafkaClient
 from ottla.client.records import TopicPartition
 from ottla.lab.interception import Interception
-from ottla.lab.nodes import ClusterState, FaultUnavailableError, PartitionInfo
+from ottla.lab.nodes import Action, ClusterState, FaultUnavailableError, Nodes, PartitionInfo
 from ottla.wire.messages.metadata import MetadataResponse
 
 
-class OutsideNodes:
-    """Implements Nodes for an external cluster. Every fault raises FaultUnavailableError."""
+class OutsideNodes(Nodes):
+    """Observes the brokers over the Kafka protocol. Every fault raises FaultUnavailableError."""
 
     refusal = "an external cluster does not support faults; use `ottla.Embedded`"
 
@@ -21,7 +21,7 @@ class OutsideNodes:
         self._ids = tuple(ids)
 
     @property
-    def ids(self) -> Sequence[int]:
+    def ids(self) -> tuple[int, ...]:
         """Return the brokers that were known at the start."""
         return self._ids
 
@@ -43,44 +43,16 @@ class OutsideNodes:
         found = await self._client.refresh_metadata()
         return ClusterState(found.controller_id, partition_states(found))
 
-    async def kill(self, *nodes: int) -> None:
-        """Refuse to kill nodes."""
+    async def perform(self, action: Action, node: int) -> None:
+        """Refuse every action."""
         self._refuse()
 
-    async def cut_power(self, *nodes: int) -> None:
-        """Refuse to cut the power."""
-        self._refuse()
+    async def wait_until_serving(self, nodes: Sequence[int]) -> None:
+        """Do nothing: no node was started here."""
 
-    async def start(self, *nodes: int) -> None:
-        """Refuse to start nodes."""
-        self._refuse()
-
-    def pause(self, node: int) -> None:
-        """Refuse to pause a node."""
-        self._refuse()
-
-    def resume(self, node: int) -> None:
-        """Refuse to resume a node."""
-        self._refuse()
-
-    def cut(self, source: int, target: int) -> None:
-        """Refuse to cut a link."""
-        self._refuse()
-
-    def heal(self, source: int, target: int) -> None:
-        """Refuse to heal a link."""
-        self._refuse()
-
-    def slow_down(self, source: int, target: int, by_s: float) -> None:
-        """Refuse to delay a link."""
-        self._refuse()
-
-    def fill_disk(self, node: int) -> None:
-        """Refuse to fill a disk."""
-        self._refuse()
-
-    def free_disk(self, node: int) -> None:
-        """Refuse to free a disk."""
+    @property
+    def links(self) -> NoReturn:
+        """Refuse to cut or delay links."""
         self._refuse()
 
     def intercept(self, interception: Interception) -> None:

@@ -34,6 +34,7 @@ from ottla.chaos.storage.restores import NO_MORE_BACKUPS
 from ottla.chaos.targets.simulated import SimulatedTarget, _SimulatedAdmin
 from ottla.cli.main.program import app
 from ottla.cluster.replication.partition import Partition
+from ottla.lab.nodes import Action
 from tests.mutants.seeds import known_seeds
 from tests.support.seeds import seeds
 
@@ -119,7 +120,7 @@ def test_a_new_leader_that_serves_no_consumer_fails_the_test(monkeypatch: pytest
     perform, poll, is_up = SimulatedTarget.perform, SdkWorkloadConsumer.poll_values, asyncio.Event()
     is_up.set()
 
-    async def tracking(target: SimulatedTarget, action: str, node: int) -> None:
+    async def tracking(target: SimulatedTarget, action: Action, node: int) -> None:
         (is_up.clear if action == "kill" else is_up.set)()
         await perform(target, action, node)
 

@@ -28,7 +28,7 @@ def test_a_node_restarts_after_kills_at_every_step_of_its_shutdown(tmp_path: Pat
             await nodes.start(2, 3)
             async with asyncio.TaskGroup() as kills:
                 while 1 in nodes.reachable:
-                    kills.create_task(nodes.kill(1))
+                    kills.create_task(nodes.perform("kill", 1))
                     await asyncio.sleep(0)
                     lifecycle.cancel()
             await nodes.start(1)
