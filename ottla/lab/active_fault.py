@@ -19,11 +19,11 @@ class ActiveFault(Generic[F]):
     """
 
     def __init__(self, thread: LoopThread, nodes: Nodes, fault: F, what: str) -> None:
-        """what: describes the fault in the log of the nodes."""
         self._thread = thread
         self._nodes = nodes
         self._fault = fault
         self._what = what
+        """Describes the fault in the log of the nodes."""
         self._begun = False
 
     def __del__(self) -> None:

@@ -51,17 +51,17 @@ class Clients:
 
     async def send(self, records: Sequence[JsonRecord]) -> None:
         """Send records, and wait until all in-sync replicas have them. Raises the error of the first that failed."""
-        producer = await self._sending()
+        producer = await self._started_producer()
         deliveries = [
             await producer.send(
-                each.topic,
-                each.value,
-                key=each.key,
-                partition=each.partition,
-                headers=each.headers,
-                timestamp_ms=each.timestamp_ms,
+                record.topic,
+                record.value,
+                key=record.key,
+                partition=record.partition,
+                headers=record.headers,
+                timestamp_ms=record.timestamp_ms,
             )
-            for each in records
+            for record in records
         ]
         for delivery in deliveries:
             await delivery
@@ -71,7 +71,7 @@ class Clients:
 
         Raises TimedOutError, which says how many records arrived.
         """
-        found: list[ConsumerRecord] = []
+        records: list[ConsumerRecord] = []
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         with brokers():
@@ -81,15 +81,15 @@ class Clients:
             ends = (await bounds(self.admin, partitions))[1] if count is None else {}
             consumer.assign(partitions)
             while (
-                len(found) < count
+                len(records) < count
                 if count is not None
-                else any((consumer.position(each) or 0) < end for each, end in ends.items())
+                else any((consumer.position(partition) or 0) < end for partition, end in ends.items())
             ):
                 if loop.time() > deadline_s:
-                    raise too_few(topic, count, found, timeout_s)
-                left = 500 if count is None else count - len(found)
-                found += await consumer.poll(POLL_S, max_records=left)
-        return found
+                    raise too_few(topic, count, records, timeout_s)
+                max_records = 500 if count is None else count - len(records)
+                records += await consumer.poll(POLL_S, max_records=max_records)
+        return records
 
     async def group(self, group_id: str) -> GroupFacts | None:
         """Describe a group. Returns None when no group has that name."""
@@ -102,27 +102,27 @@ class Clients:
 
     async def diagnosis(self, named: Collection[str], prefix: str) -> dict[str, list[str]]:
         """Diagnose the named groups, and all groups that read a topic whose name begins with `prefix`."""
-        found = {}
+        diagnoses = {}
         async with asyncio.timeout(DIAGNOSIS_S):
             for listed in await self.admin.groups():
                 facts = await self.group(listed.group_id)
                 if facts is None:
                     continue
-                reads = any(each.where.topic.startswith(prefix) for each in facts.partitions)
+                reads = any(partition.where.topic.startswith(prefix) for partition in facts.partitions)
                 if facts.group_id in named or reads:
-                    found[facts.group_id] = diagnose(facts)
-        return found
+                    diagnoses[facts.group_id] = diagnose(facts)
+        return diagnoses
 
-    async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
+    async def move_leader(self, partition: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it. Raises BrokerError."""
-        order = [node, *(each for each in replicas if each != node)]
-        await self.admin.reassign(*where, order)
-        for elected in await self.admin.elect_leaders([where]):
+        order = [node, *(replica for replica in replicas if replica != node)]
+        await self.admin.reassign(*partition, order)
+        for elected in await self.admin.elect_leaders([partition]):
             refusal = BrokerError(elected.error) if elected.HasField("error") else None
             if refusal is not None and refusal.code != ErrorCode.ELECTION_NOT_NEEDED:
                 raise refusal
 
-    async def _sending(self) -> Producer:
+    async def _started_producer(self) -> Producer:
         async with self._starting:
             if self._producer is None:
                 with brokers():

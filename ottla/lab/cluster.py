@@ -24,7 +24,7 @@ from ottla.lab.loop_thread import LoopThread
 from ottla.lab.nodes import Nodes, PartitionInfo
 from ottla.lab.topics import TopicClient
 from ottla.lab.users import ClusterUser, ClusterUsers
-from ottla.lab.waiting import ConditionWait, TimedOutError
+from ottla.lab.waiting import ConditionWait, TimedOutError, condition_source
 from ottla.records.key_partition import partition_for_key
 
 __tracebackhide__ = True
@@ -32,7 +32,7 @@ __tracebackhide__ = True
 
 T = TypeVar("T")
 
-TIMEOUT_S, SEND_S = 10.0, 30.0
+TIMEOUT_S, SEND_TIMEOUT_S = 10.0, 30.0
 NAME_MAX = 60
 Value = bytes | str | None | Mapping[str, Any]
 
@@ -44,10 +44,7 @@ class UnknownPartitionError(OttlaError):
 
 
 class Cluster:
-    """A running cluster, of three real nodes by default. Its methods may be called from any thread.
-
-    grpc, kafka: bootstrap addresses for Ottla's clients and for Kafka clients.
-    """
+    """A running cluster, of three real nodes by default. Its methods may be called from any thread."""
 
     def __init__(
         self,
@@ -61,18 +58,21 @@ class Cluster:
         users: ClusterUsers | None = None,
         librdkafka: Mapping[str, Any] | None = None,
     ) -> None:
-        """name: prefix of generated names. numbers: their suffixes. users: None unless the cluster is secure.
-        librdkafka: the settings for an external cluster.
-        """
         self._users = users
+        """None unless the cluster is secure."""
         self._librdkafka = librdkafka
+        """The settings for an external cluster."""
         self.grpc = grpc
+        """The bootstrap addresses for Ottla's clients."""
         self.kafka = kafka
+        """The bootstrap addresses for Kafka clients."""
         self._thread = thread
         self._nodes = nodes
         self._clients = clients
         self.name = re.sub(r"[^a-zA-Z0-9._-]+", "-", name)[:NAME_MAX].strip("-") or "test"
+        """The prefix of generated names."""
         self._numbers = numbers or itertools.count(1)
+        """The suffixes of generated names."""
         self._seen: dict[str, object] = {}
         self.groups: set[str] = set()
         """The groups that were created or queried here."""
@@ -83,15 +83,15 @@ class Cluster:
     def named(self, name: str) -> "Cluster":
         """Return the same cluster with another prefix for generated topic and group names."""
         return Cluster(
-            self._thread,
-            self._nodes,
-            self._clients,
-            self.grpc,
-            self.kafka,
-            name,
-            self._numbers,
-            self._users,
-            self._librdkafka,
+            thread=self._thread,
+            nodes=self._nodes,
+            clients=self._clients,
+            grpc=self.grpc,
+            kafka=self.kafka,
+            name=name,
+            numbers=self._numbers,
+            users=self._users,
+            librdkafka=self._librdkafka,
         )
 
     def __reduce__(self) -> NoReturn:
@@ -118,9 +118,15 @@ class Cluster:
         return dict(self._librdkafka or {"bootstrap.servers": self.kafka})
 
     def user(self, name: str | None = None) -> ClusterUser:
-        """Return a user of a secure cluster, and create it on first use; by default a new one with a generated name.
+        """Return a user of a secure cluster, and create it on first use.
 
         A new user has no rights until its `allow` is called. `user("admin")` may do everything.
+
+        Args:
+            name: By default, a new user with a generated name.
+
+        Raises:
+            OttlaError: The cluster is not secure, or the name is invalid.
         """
         if self._users is None:
             raise OttlaError(
@@ -139,12 +145,22 @@ class Cluster:
         replication_factor: int | None = None,
         configs: Mapping[str, str | int] | None = None,
     ) -> str:
-        """Create a topic and return its name, a generated one by default. It has up to three replicas by default."""
+        """Create a topic and return its name.
+
+        Args:
+            name: By default, a generated name that is not in use.
+            partitions: The number of partitions.
+            replication_factor: By default three, or the number of nodes if that is lower.
+            configs: Settings of the topic, with Kafka's names.
+
+        Raises:
+            BrokerError: The named topic exists already, or a setting is invalid.
+        """
         replicas = replication_factor or min(3, len(self.nodes))
         texts = {key: _setting(value) for key, value in (configs or {}).items()}
         while True:
-            made = name or f"{self.name}-{next(self._numbers)}"
-            creation = self._clients.create_topic(made, partitions, replicas, texts)
+            topic = name or f"{self.name}-{next(self._numbers)}"
+            creation = self._clients.create_topic(topic, partitions, replicas, texts)
             try:
                 self._thread.run(creation)
             except BrokerError as error:
@@ -152,13 +168,13 @@ class Cluster:
                 if name or error.code != ErrorCode.TOPIC_ALREADY_EXISTS:
                     raise
             else:
-                return made
+                return topic
 
     def group(self) -> str:
         """Return a group id that is not in use."""
-        made = f"{self.name}-group-{next(self._numbers)}"
-        self.groups.add(made)
-        return made
+        group_id = f"{self.name}-group-{next(self._numbers)}"
+        self.groups.add(group_id)
+        return group_id
 
     def send(
         self,
@@ -166,44 +182,60 @@ class Cluster:
         values: Iterable[Value | tuple[Value, Value]],
         *,
         at: datetime | None = None,
-        timeout: Duration = SEND_S,
+        timeout: Duration = SEND_TIMEOUT_S,
     ) -> None:
         """Send records, and wait until all in-sync replicas have them.
 
-        A pair is a key and a value. Text is sent as UTF-8, a mapping as JSON. at: timestamp of the records, by default
-        now. Retention ignores it and counts from now. Raises TimedOutError; the records may still arrive.
+        Args:
+            topic: The topic's name.
+            values: Values, or pairs of a key and a value. Text is sent as UTF-8, a mapping as JSON.
+            at: The timestamp of the records, by default now. Retention ignores it and counts from now.
+            timeout: How long to wait for the acknowledgements.
+
+        Raises:
+            TimedOutError: Not all records were acknowledged in time. They may still arrive.
         """
         if isinstance(values, str | bytes | Mapping):
             raise OttlaError(f"{values!r:.60} is one record; `send` takes a list of them: [{values!r:.60}]")
-        pairs = [each if isinstance(each, tuple) else (None, each) for each in values]
+        pairs = [value if isinstance(value, tuple) else (None, value) for value in values]
         time_ms = None if at is None else int(at.timestamp() * 1000)
         records = [JsonRecord(topic, _bytes(value), _bytes(key), timestamp_ms=time_ms) for key, value in pairs]
-        self._thread.run(self._sent(topic, records, seconds(timeout, "send(timeout)")))
+        self._thread.run(self._send(topic, records, seconds(timeout, "send(timeout)")))
 
-    async def _sent(self, topic: str, records: Sequence[JsonRecord], timeout_s: float) -> None:
+    async def _send(self, topic: str, records: Sequence[JsonRecord], timeout_s: float) -> None:
         try:
             async with asyncio.timeout(timeout_s):
                 await self._clients.send(records)
         except TimeoutError:
             known = (await self._nodes.state()).partitions.items()
-            found = {each.partition: state for each, state in known if each.topic == topic}
+            states = {partition.partition: state for partition, state in known if partition.topic == topic}
             raise TimedOutError(
                 f"after {timeout_s:g} s the in-sync replicas of {topic} have not acknowledged all {len(records)} "
-                f"records; partitions: {found}"
+                f"records; partitions: {states}"
             ) from None
 
     def read(self, topic: str, count: int | None = None, *, timeout: Duration = TIMEOUT_S) -> list[ConsumerRecord]:
-        """Return the first `count` records of a topic, or all that it has now, in order within each partition.
+        """Return the first records of a topic, in order within each partition.
 
-        Raises TimedOutError, which says how many records arrived.
+        Args:
+            topic: The topic's name.
+            count: How many records to wait for. By default, all that the topic has now.
+            timeout: How long to wait for them.
+
+        Raises:
+            TimedOutError: Too few records have arrived. The message says how many.
         """
         return self._thread.run(self._clients.read(topic, count, seconds(timeout, "read(timeout)")))
 
     def seed(self, file: str | Path, topic: str | None = None) -> int:
-        """Send the records of a file of JSON lines, as `ottla consume --json` prints them.
+        """Send the records of a file, and return their number.
 
-        topic: overrides the topics in the file. Returns the number of records. Raises ClientError, which names the
-        first invalid line.
+        Args:
+            file: JSON lines, as `ottla consume --json` prints them.
+            topic: Overrides the topics in the file.
+
+        Raises:
+            ClientError: A line is invalid. The message names the first one.
         """
         lines = Path(file).read_bytes().splitlines()
         records = [decode(line, topic) for line in lines if line.strip()]
@@ -213,32 +245,38 @@ class Cluster:
     def snapshot(self, topic: str, file: str | Path) -> int:
         """Write all current records of a topic to a file that `seed` can read. Returns the number of records."""
         records = self.read(topic)
-        Path(file).write_bytes(b"".join(encode(each) + b"\n" for each in records))
+        Path(file).write_bytes(b"".join(encode(record) + b"\n" for record in records))
         return len(records)
 
     # State of the cluster.
 
     def leader_of(self, topic: str, partition: int = 0, *, key: bytes | str | None = None) -> int:
         """Return the node that leads a partition, or the partition of a key; -1 while there is no leader."""
-        where = self._partition(topic, partition, key)
-        return self._observe(f"leader_of({where.topic}-{where.partition})", self._state(where).leader)
+        topic_partition = self._partition(topic, partition, key)
+        return self._observe(
+            f"leader_of({topic_partition.topic}-{topic_partition.partition})", self._state(topic_partition).leader
+        )
 
     def in_sync(self, topic: str) -> bool:
         """Return whether every partition of a topic has a leader, and all its replicas are in sync."""
-        partitions = {each.partition: found for each, found in self._partitions().items() if each.topic == topic}
+        partitions = {
+            partition.partition: state for partition, state in self._partitions().items() if partition.topic == topic
+        }
         self._observe(f"partitions of {topic}", partitions)
         return bool(partitions) and all(
-            found.leader >= 0 and set(found.isr) == set(found.replicas) for found in partitions.values()
+            state.leader >= 0 and set(state.isr) == set(state.replicas) for state in partitions.values()
         )
 
     def committed(self, group: str) -> dict[TopicPartition, int]:
         """Return the committed offsets of a group by partition. Each is the offset of the next record to read."""
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
-        found = (
-            {} if facts is None else {each.where: each.committed for each in facts.partitions if each.committed >= 0}
+        offsets = (
+            {}
+            if facts is None
+            else {partition.where: partition.committed for partition in facts.partitions if partition.committed >= 0}
         )
-        return self._observe(f"committed({group})", found)
+        return self._observe(f"committed({group})", offsets)
 
     def lag(self, group: str) -> int:
         """Return how many records a group has not committed yet, or -1 while that is unknown.
@@ -247,9 +285,16 @@ class Cluster:
         """
         self.groups.add(group)
         facts = self._thread.run(self._clients.group(group))
-        if facts is None or not facts.partitions or any(each.exists and each.end < 0 for each in facts.partitions):
+        if (
+            facts is None
+            or not facts.partitions
+            or any(partition.exists and partition.end < 0 for partition in facts.partitions)
+        ):
             return self._observe(f"lag({group})", -1)
-        lags = {each.where: max(0, each.end - max(each.committed, each.start)) for each in facts.partitions}
+        lags = {
+            partition.where: max(0, partition.end - max(partition.committed, partition.start))
+            for partition in facts.partitions
+        }
         self._observe(f"lag({group}) by partition", lags)
         return sum(lags.values())
 
@@ -258,17 +303,27 @@ class Cluster:
         return self._thread.run(self._clients.diagnosis(self.groups, self.name))
 
     def wait_until(self, condition: Callable[[], object], *, timeout: Duration = TIMEOUT_S, what: str = "") -> None:
-        """Wait until a condition is true. Raises TimedOutError with the last values seen. Coroutines use `until`."""
-        waiting = ConditionWait(what or _source(condition), seconds(timeout, "timeout"))
+        """Wait until a condition is true. Coroutines use `until`.
+
+        Args:
+            condition: A function that is called repeatedly.
+            timeout: How long to wait.
+            what: Describes the condition in the error. By default, its source text does.
+
+        Raises:
+            TimedOutError: The condition is still false. The message has the last values seen.
+        """
+        waiting = ConditionWait(what or condition_source(condition), seconds(timeout, "timeout"))
         while True:
             self._seen.clear()
-            found = condition()
-            if inspect.isawaitable(found):
-                _forget(found)
+            result = condition()
+            if inspect.isawaitable(result):
+                if inspect.iscoroutine(result):
+                    result.close()  # Python would warn that it was never awaited.
                 raise OttlaError(
                     "the condition returned a coroutine, which is always true; write `await cluster.until(...)`"
                 )
-            waiting.record_obstacle(self._obstacle(found))
+            waiting.record_obstacle(self._obstacle(result))
             if waiting.over:
                 return
             real_time.sleep(waiting.pause_s)
@@ -277,11 +332,11 @@ class Cluster:
         self, condition: Callable[[], object | Awaitable[object]], *, timeout: Duration = TIMEOUT_S, what: str = ""
     ) -> None:
         """Wait as `wait_until` does, without blocking the event loop. The condition may be a coroutine function."""
-        waiting = ConditionWait(what or _source(condition), seconds(timeout, "timeout"))
+        waiting = ConditionWait(what or condition_source(condition), seconds(timeout, "timeout"))
         while True:
             self._seen.clear()
-            found = condition()
-            waiting.record_obstacle(self._obstacle(await found if inspect.isawaitable(found) else found))
+            result = condition()
+            waiting.record_obstacle(self._obstacle(await result if inspect.isawaitable(result) else result))
             if waiting.over:
                 return
             await self._thread.run_beside(asyncio.sleep(waiting.pause_s))
@@ -290,7 +345,7 @@ class Cluster:
 
     def kill(self, *nodes: int) -> ActiveFault[Kill]:
         """Kill nodes at once. They start again at the end of the block."""
-        victims = self._known(nodes)
+        victims = self._require_nodes(nodes)
         named = ", ".join(map(str, victims))
         return self._inject_fault(Kill(self._nodes, *victims), f"node {named} is killed")
 
@@ -305,23 +360,23 @@ class Cluster:
 
     def pause(self, node: int) -> ActiveFault[Pause]:
         """Freeze a node but keep its connections open, as a long garbage collection or a frozen machine does."""
-        (victim,) = self._known([node])
+        (victim,) = self._require_nodes([node])
         return self._inject_fault(Pause(self._nodes, victim), f"node {victim} is paused")
 
     def isolate(self, node: int) -> ActiveFault[Isolate]:
         """Cut a node off from all other nodes. Clients can still reach it."""
-        (victim,) = self._known([node])
+        (victim,) = self._require_nodes([node])
         return self._inject_fault(Isolate(self._nodes, victim), f"node {victim} is cut off")
 
     def cut(self, one: int, other: int) -> ActiveFault[Cut]:
         """Cut the connection between two nodes."""
-        if len(self._known([one, other])) < 2:
+        if len(self._require_nodes([one, other])) < 2:
             raise OttlaError(f"node {one} cannot be cut from itself; name two nodes")
         return self._inject_fault(Cut(self._nodes, one, other), f"the link between nodes {one} and {other} is cut")
 
     def slow(self, node: int, delay_ms: float) -> ActiveFault[Slow]:
         """Delay all traffic between a node and the other nodes."""
-        (victim,) = self._known([node])
+        (victim,) = self._require_nodes([node])
         if delay_ms < 0:
             raise OttlaError(f"delay_ms={delay_ms:g} is not a delay; it cannot be less than 0")
         fault = Slow(self._nodes, victim, delay_ms / 1000)
@@ -329,7 +384,7 @@ class Cluster:
 
     def full_disk(self, node: int) -> ActiveFault[FullDisk]:
         """Fill the disk of a node, so that it cannot store more records."""
-        (victim,) = self._known([node])
+        (victim,) = self._require_nodes([node])
         return self._inject_fault(FullDisk(self._nodes, victim), f"the disk of node {victim} is full")
 
     def power_cut(self) -> ActiveFault[PowerCut]:
@@ -346,27 +401,41 @@ class Cluster:
         client_id: str | None = None,
         times: int | None = None,
     ) -> ActiveFault[Intercept]:
-        """Give requests of Kafka clients another response. The block gets an object whose `count` is the number of
-        these requests.
+        """Give requests of Kafka clients another response. Clients of Ottla are not affected.
 
             with cluster.intercept("Produce", error="NOT_ENOUGH_REPLICAS", times=2) as hits:
 
-        error: refuse the request with this error instead of processing it. delay_ms: process the request and delay the
-        response. drop: process the request and close the connection, as a node does that dies before it responds. To
-        simulate a node that never responds, set a delay longer than the client's timeout. client_id, times: restrict
-        the fault to one client and to a number of requests. Clients of Ottla are not affected. A Fetch that is already
-        waiting for records when the block begins may still get its normal response.
+        Pass exactly one of `error`, `delay_ms` and `drop`. A Fetch that is already waiting for records when the block
+        begins may still get its normal response.
+
+        Args:
+            api: Kafka's name of the request.
+            error: Refuse the request with this error instead of processing it.
+            delay_ms: Process the request and delay the response. A delay longer than the client's timeout simulates a
+                node that never responds.
+            drop: Process the request and close the connection, as a node does that dies before it responds.
+            client_id: Intercept only the requests of this client.
+            times: Intercept at most so many requests.
+
+        Returns:
+            A fault whose block gets an object with the `count` of the intercepted requests.
         """
         interception = Interception(api, Reply.of(error, delay_ms, drop), client_id, times)
         return self._inject_fault(Intercept(self._nodes, interception), str(interception))
 
     def move_leader(self, topic: str, partition: int = 0, *, to: int | None = None) -> int:
-        """Move the leadership of a partition to another in-sync replica, without a fault. Returns the new leader."""
-        where = self._partition(topic, partition, None)
-        found = self._state(where)
-        others = [node for node in found.isr if node != found.leader]
-        target = to if to is not None else next(iter(others), found.leader)
-        self._thread.run(self._clients.move_leader(where, target, found.replicas))
+        """Move the leadership of a partition without a fault, and return the new leader.
+
+        Args:
+            topic: The topic's name.
+            partition: The partition's number.
+            to: The new leader. By default, another in-sync replica.
+        """
+        topic_partition = self._partition(topic, partition, None)
+        state = self._state(topic_partition)
+        others = [node for node in state.isr if node != state.leader]
+        target = to if to is not None else next(iter(others), state.leader)
+        self._thread.run(self._clients.move_leader(topic_partition, target, state.replicas))
         self.wait_until(lambda: self.leader_of(topic, partition) == target)
         return target
 
@@ -390,36 +459,36 @@ class Cluster:
     def _partition(self, topic: str, partition: int, key: bytes | str | None) -> TopicPartition:
         if key is None:
             return TopicPartition(topic, partition)
-        count = sum(each.topic == topic for each in self._partitions())
+        count = sum(known.topic == topic for known in self._partitions())
         data = key.encode() if isinstance(key, str) else key
         return TopicPartition(topic, partition_for_key(data, max(count, 1)))
 
     def _state(self, where: TopicPartition) -> PartitionInfo:
-        found = self._partitions().get(where)
-        if found is None:
+        state = self._partitions().get(where)
+        if state is None:
             raise UnknownPartitionError(
                 f"there is no partition {where.partition} of topic {where.topic!r}; `topic(partitions=...)` creates it"
             )
-        return found
+        return state
 
-    def _known(self, nodes: Iterable[int]) -> list[int]:
-        wanted = list(nodes)
+    def _require_nodes(self, nodes: Iterable[int]) -> list[int]:
+        requested = list(nodes)
         known = ", ".join(map(str, self.nodes))
-        if not wanted:
+        if not requested:
             raise OttlaError(f"no node is named; there are {known}")
-        for node in wanted:
+        for node in requested:
             if node not in self.nodes:
                 raise OttlaError(f"there is no node {node!r}; there are {known}")
-        return list(dict.fromkeys(wanted))
+        return list(dict.fromkeys(requested))
 
     def _observe(self, what: str, value: T) -> T:
         self._seen[what] = value
         return value
 
-    def _obstacle(self, found: object) -> str:
-        if found:
+    def _obstacle(self, result: object) -> str:
+        if result:
             return ""
-        return "; ".join(f"{what} = {value!r}" for what, value in self._seen.items()) or repr(found)
+        return "; ".join(f"{what} = {value!r}" for what, value in self._seen.items()) or repr(result)
 
 
 def _bytes(value: Value) -> bytes | None:
@@ -430,20 +499,3 @@ def _bytes(value: Value) -> bytes | None:
 
 def _setting(value: str | int) -> str:
     return str(value).lower() if isinstance(value, bool) else str(value)
-
-
-def _forget(found: Awaitable[object]) -> None:
-    """Close a coroutine that is not needed, so that Python does not warn that it was never awaited."""
-    if inspect.iscoroutine(found):
-        found.close()
-
-
-def _source(condition: Any) -> str:
-    """Return the source text of a condition, or its repr. Raises OttlaError when it cannot be called."""
-    if not callable(condition):
-        raise OttlaError(f"{condition!r} is a value, not a condition; write `lambda:` before it")
-    try:
-        lines, _ = inspect.getsourcelines(condition)
-    except (OSError, TypeError):
-        return repr(condition)
-    return " ".join(line.strip() for line in lines[:3])

@@ -12,7 +12,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
-from ottla.lab.disk_nodes import FileNode, Folder, fresh_root
+from ottla.lab.disk_nodes import FileNode, Folder
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import DiskFile, DiskLock
 from ottla.storage.errors import DataDirectoryError
@@ -93,37 +93,36 @@ class SimLock:
 
 
 class SimDisk:
-    """Implements storage.disk.Disk. All randomness comes from `rng`; `sync_seconds` is the range of a sync's duration.
-
-    Faults:
-
-    - `capacity`: bytes on the disk; a write beyond them raises ENOSPC.
-    - `fail_sync_in`: n makes the n-th sync from now fail with EIO.
-    - `fail_every_sync`: k makes every k-th sync fail.
-    - `fail_writes`, `fail_reads`: the errno that appends or reads raise.
-    - `failing`: a path prefix; every sync of a matching path fails ("" matches all), as on a dying disk.
-    - `on_step`: called with the name of each durable step before it, so that a test can crash between any two.
-    """
+    """Implements storage.disk.Disk. All randomness comes from `rng`. Tests inject faults by setting its fields."""
 
     def __init__(
         self, rng: random.Random, *, sync_seconds: tuple[float, float] = (0.0, 0.0), capacity: int | None = None
     ) -> None:
         self._rng = rng
         self.sync_seconds = sync_seconds
+        """The range of a sync's duration."""
         self.capacity = capacity
+        """The size of the disk in bytes. A write beyond it raises ENOSPC."""
         self.fail_sync_in = 0
+        """A value n makes the n-th sync from now fail with EIO."""
         self.fail_every_sync = 0
+        """A value k makes every k-th sync fail."""
         self.fail_writes = 0
+        """The errno that writes raise."""
         self.fail_reads = 0
+        """The errno that reads raise."""
         self.failing: str | None = None
+        """Every sync of a path with this prefix fails, as on a dying disk. "" matches all."""
         self.on_step: Callable[[str], None] | None = None
+        """Gets the name of each durable step before it, so that a test can crash between any two."""
         self.read_seconds = 0.0
         self.life = 0
+        """Counts crashes and kills. Each invalidates the open files."""
         self.syncs = 0
         self.locked: set[str] = set()
         self.failed_syncs: set[str] = set()
         """The files whose sync an impairment has made fail for the running process."""
-        self._root = fresh_root()
+        self._root = Folder(None)
 
     # Faults.
 
@@ -241,8 +240,8 @@ class SimDisk:
     def rename(self, source: str, target: str) -> None:
         """Rename a file within its directory."""
         folder, old = self._folder_of(source)
-        other, new = self._folder_of(target)
-        assert folder is other, "the simulated disk renames within a folder"
+        target_folder, new = self._folder_of(target)
+        assert folder is target_folder, "the simulated disk renames within a folder"
         if self.fail_writes:
             raise OSError(self.fail_writes, "simulated write error", source)
         if old not in folder.entries:

@@ -8,7 +8,7 @@ Op = bytes | int
 
 
 class FileNode:
-    """An inode. `pending` has the changes since `durable`; `doomed` has the ranges that a failed sync dropped."""
+    """The inode of a file."""
 
     def __init__(self, folder: "Folder") -> None:
         self.folder = folder
@@ -16,7 +16,9 @@ class FileNode:
         self.evicted_bytes = 0
         self.durable = bytearray()
         self.pending: list[Op] = []
+        """The changes that `durable` lacks."""
         self.doomed: list[tuple[int, int]] = []
+        """The ranges that a failed sync has dropped. A crash fills them with zeros."""
         self.settled_ops = 0
 
     @property
@@ -178,8 +180,3 @@ def _apply_name(entries: "dict[str, FileNode | Folder]", op: NameOp) -> None:
         entries.pop(name, None)
     else:
         entries[name] = node
-
-
-def fresh_root() -> Folder:
-    """Return the root directory of an empty disk."""
-    return Folder(None)

@@ -84,10 +84,11 @@ class CutLinks:
     """The base class of faults that cut directed links between nodes. Clients can still reach all nodes."""
 
     def __init__(self, nodes: Nodes, links: Sequence[tuple[int, int]], *victims: int) -> None:
-        """links: pairs of source and target. victims: the nodes that must be in sync again after the fault."""
         self._nodes = nodes
         self._links = links
+        """Pairs of source and target."""
         self._victims = victims
+        """The nodes that must be in sync again after the fault."""
 
     async def inject(self) -> None:
         """Cut the links."""
@@ -116,8 +117,8 @@ class Isolate(CutLinks):
 class Cut(CutLinks):
     """Cuts the connection between two nodes. Both can still reach the others."""
 
-    def __init__(self, nodes: Nodes, one: int, other: int) -> None:
-        super().__init__(nodes, both_ways(one, [other]), one, other)
+    def __init__(self, nodes: Nodes, first: int, second: int) -> None:
+        super().__init__(nodes, both_ways(first, [second]), first, second)
 
 
 class Slow:
@@ -175,7 +176,7 @@ async def led_by_others(nodes: Nodes, victims: Sequence[int]) -> None:
     def still_led(state: ClusterState) -> str:
         if state.controller in victims or state.controller < 0:
             return f"the controller is node {state.controller}"
-        led = [each for each, found in state.partitions.items() if found.leader in victims]
+        led = [partition for partition, info in state.partitions.items() if info.leader in victims]
         return f"node {state.partitions[led[0]].leader} leads {led[0][0]}-{led[0][1]}" if led else ""
 
     what = f"other nodes lead the partitions of node {', '.join(map(str, victims))}"
@@ -190,15 +191,15 @@ async def in_sync(nodes: Nodes, members: Sequence[int]) -> None:
             return "there is no controller"
         if waiting := state.without_lease & set(members):
             return f"the controller has not confirmed node {min(waiting)} yet"
-        for (topic, partition), found in state.partitions.items():
-            kept = set(members) & set(found.replicas)
+        for (topic, partition), info in state.partitions.items():
+            replicas = set(members) & set(info.replicas)
             # Another fault may keep the eligible leaders away, and no replica gets in sync without a leader.
-            if not kept or (found.leader < 0 and not nodes.reachable >= set(found.isr)):
+            if not replicas or (info.leader < 0 and not nodes.reachable >= set(info.isr)):
                 continue
-            if found.leader < 0:
+            if info.leader < 0:
                 return f"{topic}-{partition} has no leader"
-            if late := kept - set(found.isr):
-                return f"node {min(late)} is not in sync with {topic}-{partition}"
+            if out_of_sync := replicas - set(info.isr):
+                return f"node {min(out_of_sync)} is not in sync with {topic}-{partition}"
         return ""
 
     what = f"node {', '.join(map(str, members))} is in sync again"

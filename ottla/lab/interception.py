@@ -9,18 +9,19 @@ from ottla.wire.api_keys import ApiKey
 
 E = TypeVar("E", bound=IntEnum)
 
-LEFT_ALONE = (ApiKey.API_VERSIONS, ApiKey.ALTER_CLIENT_QUOTAS)
+NOT_INTERCEPTABLE = (ApiKey.API_VERSIONS, ApiKey.ALTER_CLIENT_QUOTAS)
 
 
 class Reply(NamedTuple):
-    """The response that an intercepted client gets. error: returned instead of processing the request. delay_s: delay
-    of the normal response.
+    """The response that an intercepted client gets.
 
-    With neither of them, the request is processed and the connection is closed without a response.
+    With neither an error nor a delay, the request is processed and the connection is closed without a response.
     """
 
     error: ErrorCode | None = None
+    """It is returned instead of processing the request."""
     delay_s: float = 0.0
+    """Delays the normal response."""
 
     @classmethod
     def of(cls, error: ErrorCode | str | int | None, delay_ms: float | None, drop: bool) -> "Reply":
@@ -50,11 +51,11 @@ class Interception:
     """A rule that gives some requests of Kafka clients another response."""
 
     def __init__(self, api: str, reply: Reply, client_id: str | None = None, times: int | None = None) -> None:
-        """client_id, times: limit the rule to one client and a number of requests; None for all. Raises OttlaError."""
+        """Create a rule. `client_id` and `times` limit it to one client and some requests. Raises OttlaError."""
         if times is not None and times < 1:
             raise OttlaError(f"times={times} must be at least 1, or None for all requests")
         self.api = named(ApiKey, api, "request")
-        if self.api in LEFT_ALONE:
+        if self.api in NOT_INTERCEPTABLE:
             raise OttlaError(f"{api} cannot be intercepted")
         self.reply = reply
         self.count = 0
@@ -63,11 +64,11 @@ class Interception:
         self._times = times
 
     def __str__(self) -> str:
-        whose = "" if self._client_id is None else f" of {self._client_id}"
-        often = "" if self._times is None else f", {self._times} times"
-        return f"{spelled(self.api)}{whose} {self.reply}{often}"
+        client = "" if self._client_id is None else f" of {self._client_id}"
+        limit = "" if self._times is None else f", {self._times} times"
+        return f"{spelled(self.api)}{client} {self.reply}{limit}"
 
-    def meets(self, api_key: int, client_id: str) -> bool:
+    def matches(self, api_key: int, client_id: str) -> bool:
         """Return whether the rule applies to a request."""
         return (
             api_key == self.api
@@ -78,12 +79,12 @@ class Interception:
 
 def named(kind: type[E], name: str, what: str) -> E:
     """Return the member with this name, ignoring case and underscores. Raises OttlaError with the nearest name."""
-    known = {_plain(each.name): each for each in kind}
-    found = known.get(_plain(name))
-    if found is None:
+    known = {_plain(member.name): member for member in kind}
+    member = known.get(_plain(name))
+    if member is None:
         near = get_close_matches(_plain(name), known, 1, 0)
         raise OttlaError(f"there is no {what} {name!r}; the nearest is {spelled(known[near[0]])}")
-    return found
+    return member
 
 
 def _numbered(error: int) -> ErrorCode:

@@ -10,7 +10,7 @@ from ottla.cluster.listeners.kafka.responders import IdlePollResponder, ProduceR
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.errors import ErrorCode
 from ottla.lab.interception import Interception
-from ottla.lab.refusals import OF_SESSIONS, refusal, request_of, without_topics
+from ottla.lab.refusals import FETCH_SESSION_ERRORS, refusal, request_of, without_topics
 from ottla.records.buffer import Buffer
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
@@ -24,7 +24,7 @@ class Interceptions:
     """The active interceptions of one cluster, applied at the Kafka listeners of all its nodes."""
 
     def __init__(self) -> None:
-        self._live: list[Interception] = []
+        self._active: list[Interception] = []
         self._listeners: dict[int, tuple[KafkaListener, RequestResponder]] = {}
 
     def answering(self, node_id: int, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
@@ -34,29 +34,29 @@ class Interceptions:
 
     def activate(self, interception: Interception) -> None:
         """Activate an interception. It takes precedence over older ones."""
-        self._live.insert(0, interception)
-        self._exchange()
+        self._active.insert(0, interception)
+        self._replace_dispatchers()
 
     def end(self, interception: Interception) -> None:
         """Deactivate an interception. Requests that it has already intercepted keep their reply."""
-        self._live.remove(interception)
-        self._exchange()
+        self._active.remove(interception)
+        self._replace_dispatchers()
 
-    def _exchange(self) -> None:
+    def _replace_dispatchers(self) -> None:
         for listener, node in self._listeners.values():
             listener.dispatcher = self._intercepted(node)
 
     def _intercepted(self, node: RequestResponder) -> RequestResponder:
-        return Interceptor(node, self._live) if self._live else node
+        return Interceptor(node, self._active) if self._active else node
 
 
 class Interceptor:
     """A RequestResponder that passes requests on to the node unless they are intercepted."""
 
-    def __init__(self, node: RequestResponder, live: Sequence[Interception]) -> None:
+    def __init__(self, node: RequestResponder, active: Sequence[Interception]) -> None:
         self._node = node
-        self._live = live
-        self.produce: ProduceResponder = _Produce(node.produce, live)
+        self._active = active
+        self.produce: ProduceResponder = _Produce(node.produce, active)
         self.idle_polls: IdlePollResponder = _AllPolls()
         self.lease_expired_s = node.lease_expired_s
         self.header = node.header
@@ -67,25 +67,25 @@ class Interceptor:
         self, client: Client, header: RequestHeader, frame: memoryview, mute: Callable[[float], None]
     ) -> Sequence[Buffer]:
         """Answer a request as the interception demands, or let the node answer it."""
-        met = _met(self._live, header)
-        if met is None:
+        interception = _matching(self._active, header)
+        if interception is None:
             return await self._node.serve(client, header, frame, mute)
-        error = met.reply.error
+        error = interception.reply.error
         if error is not None and header.api_key == ApiKey.METADATA:
-            return await self._without_topics(met, error, client, header, frame, mute)
+            return await self._without_topics(interception, error, client, header, frame, mute)
         if error is not None:
-            return [_refused(met, error, header, frame)]
-        met.count += 1
+            return [_refused(interception, error, header, frame)]
+        interception.count += 1
         pieces = await self._node.serve(client, header, frame, mute)
-        if met.reply.delay_s:
-            await asyncio.sleep(met.reply.delay_s)
+        if interception.reply.delay_s:
+            await asyncio.sleep(interception.reply.delay_s)
             return pieces
-        _hang_up(client)
+        _close_connection(client)
         return ()
 
     async def _without_topics(
         self,
-        met: Interception,
+        interception: Interception,
         error: ErrorCode,
         client: Client,
         header: RequestHeader,
@@ -96,36 +96,36 @@ class Interceptor:
         request = _read(MetadataRequest, header, frame)
         request.allow_auto_topic_creation = False
         flexible = header.api_version >= request.FLEXIBLE
-        asked = bytes(frame[: header.body_at]) + encode(request, header.api_version, flexible)
-        pieces = await self._node.serve(client, header, memoryview(asked), mute)
+        request_frame = bytes(frame[: header.body_at]) + encode(request, header.api_version, flexible)
+        pieces = await self._node.serve(client, header, memoryview(request_frame), mute)
         head = response_header(header.api_key, header.correlation_id, flexible=flexible)
         body = memoryview(b"".join(pieces))[len(head) :]
         metadata = decode(MetadataResponse, header.api_version, flexible, body)
-        if not metadata.topics or not met.meets(header.api_key, header.client_id):
+        if not metadata.topics or not interception.matches(header.api_key, header.client_id):
             return pieces
-        met.count += 1
+        interception.count += 1
         return [answer_bytes(without_topics(metadata, error), header)]
 
 
 class _Produce:
     """A ProduceResponder that passes requests on to the node unless they are intercepted."""
 
-    def __init__(self, node: ProduceResponder, live: Sequence[Interception]) -> None:
+    def __init__(self, node: ProduceResponder, active: Sequence[Interception]) -> None:
         self._node = node
-        self._live = live
+        self._active = active
 
     def handle_produce(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: ResponseSlot, close: Callable[[], None]
     ) -> Coroutine[Any, Any, None] | None:
         """Begin a Produce request at the node, or refuse it as the interception demands."""
-        met = _met(self._live, header)
-        if met is None:
+        interception = _matching(self._active, header)
+        if interception is None:
             return self._node.handle_produce(client, header, frame, slot, close)
-        if met.reply.error is None:
-            met.count += 1
-            held = _HeldSlot(slot, met.reply.delay_s, client)
+        if interception.reply.error is None:
+            interception.count += 1
+            held = _HeldSlot(slot, interception.reply.delay_s, client)
             return self._node.handle_produce(client, header, frame, held, close)
-        refused = _refused(met, met.reply.error, header, frame)
+        refused = _refused(interception, interception.reply.error, header, frame)
         if _read(ProduceRequest, header, frame).acks:
             slot.answer([refused])
         else:
@@ -138,10 +138,10 @@ class _HeldSlot:
     """A ResponseSlot that delays the response or drops it."""
 
     def __init__(self, slot: ResponseSlot, delay_s: float, client: Client) -> None:
-        """delay_s: 0 drops the response and closes the client's connection."""
         self.mute = slot.mute
         self._slot = slot
         self._delay_s = delay_s
+        """0 drops the response and closes the client's connection."""
         self._client = client
 
     def answer(self, pieces: Sequence[Buffer]) -> None:
@@ -149,38 +149,40 @@ class _HeldSlot:
         if self._delay_s:
             asyncio.get_running_loop().call_later(self._delay_s, self._slot.answer, pieces)
         else:
-            _hang_up(self._client)
+            _close_connection(self._client)
             self._slot.answer(())
 
 
 class _AllPolls:
     """An IdlePollResponder that answers no poll itself, so that all polls pass through the Interceptor."""
 
-    def wait_for_records(self, _poll: IdlePoll, _frame: memoryview, _asker: PollingClient) -> None:
+    def wait_for_records(self, _poll: IdlePoll, _frame: memoryview, _client: PollingClient) -> None:
         """Do nothing: the poll takes the normal path."""
 
 
-def _hang_up(client: Client) -> None:
+def _close_connection(client: Client) -> None:
     if client.connection is not None:
         client.connection.close_connection()
 
 
-def _met(live: Sequence[Interception], header: RequestHeader) -> Interception | None:
-    return next((each for each in live if each.meets(header.api_key, header.client_id)), None)
+def _matching(active: Sequence[Interception], header: RequestHeader) -> Interception | None:
+    return next(
+        (interception for interception in active if interception.matches(header.api_key, header.client_id)), None
+    )
 
 
-def _refused(met: Interception, error: ErrorCode, header: RequestHeader, frame: memoryview) -> Buffer:
-    request = _read(request_of(met.api), header, frame)
+def _refused(interception: Interception, error: ErrorCode, header: RequestHeader, frame: memoryview) -> Buffer:
+    request = _read(request_of(interception.api), header, frame)
     if (
         isinstance(request, FetchRequest)
         and request.session_id
         and request.session_epoch > 0
-        and error not in OF_SESSIONS
+        and error not in FETCH_SESSION_ERRORS
     ):
         # Later requests of a fetch session name no partitions that could carry an error. An empty response ends the
         # session, and the client sends a full request.
         return answer_bytes(FetchResponse(), header)
-    met.count += 1
+    interception.count += 1
     return answer_bytes(refusal(request, header.api_version, error), header)
 
 

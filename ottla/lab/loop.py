@@ -22,7 +22,7 @@ T = TypeVar("T")
 
 RESOLUTION_S = 1e-9
 """Timers that are closer together fire in the same round."""
-LONGEST_JUMP_S = 24 * 3600.0
+MAX_JUMP_S = 24 * 3600.0
 """As in asyncio. It keeps the clock finite while a task sleeps forever."""
 SPARE_TIMERS = 100
 
@@ -69,7 +69,7 @@ class SimLoop(asyncio.BaseEventLoop):
     def __init__(self, started_s: float = 1000.0) -> None:
         super().__init__()
         self._now_s = started_s
-        self._tasks_made = self._timers_set = 0
+        self._task_count = self._timer_count = 0
         # A heap of (time, number, callback). The number keeps timers with equal times in order.
         self._scheduled: list[tuple[float, int, _Callback]]
         self._timers_max = SPARE_TIMERS
@@ -130,15 +130,15 @@ class SimLoop(asyncio.BaseEventLoop):
         if 0 < when - self._now_s < RESOLUTION_S:
             # It would run without advancing the clock, and code that waits for the rest would loop forever.
             self._now_s = when
-        self._timers_set += 1
-        heappush(self._scheduled, (when, self._timers_set, timer))
+        self._timer_count += 1
+        heappush(self._scheduled, (when, self._timer_count, timer))
         if len(self._scheduled) > self._timers_max:
             self._drop_cancelled_timers()
         return timer
 
     def _drop_cancelled_timers(self) -> None:
         """Most timers are timeouts that are cancelled long before their time."""
-        self._scheduled[:] = [each for each in self._scheduled if each[2].function is not None]
+        self._scheduled[:] = [entry for entry in self._scheduled if entry[2].function is not None]
         heapify(self._scheduled)
         self._timers_max = 2 * len(self._scheduled) + SPARE_TIMERS
 
@@ -172,12 +172,12 @@ class SimLoop(asyncio.BaseEventLoop):
             raise DeadlockError("deadlock: no callback is ready and no timer is set")
         wait_s = timers[0][0] - self._now_s
         if wait_s > 0:
-            self._now_s += min(wait_s, LONGEST_JUMP_S)
+            self._now_s += min(wait_s, MAX_JUMP_S)
 
     def create_task(self, coro: Any, *, name: Any = None, context: Any = None) -> "asyncio.Task[Any]":
         """Create a task with a number."""
-        self._tasks_made += 1
-        return _Task(self._tasks_made, coro, loop=self, name=name, context=context)
+        self._task_count += 1
+        return _Task(self._task_count, coro, loop=self, name=name, context=context)
 
     def run_in_executor(self, *_: Any) -> Any:  # type: ignore[override]
         """Raise AssertionError: a simulation has no threads. `run_in_cpu_thread` works without one."""

@@ -28,7 +28,7 @@ class LoopThread:
         self._loop.set_exception_handler(_report_error)
         self._ended = False
         self._process = os.getpid()
-        self._thread = threading.Thread(target=self._live, name=name, daemon=True)
+        self._thread = threading.Thread(target=self._run_loop, name=name, daemon=True)
         self._thread.start()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
@@ -54,11 +54,11 @@ class LoopThread:
             import trio
 
             try:
-                found: T = await trio.to_thread.run_sync(future.result, abandon_on_cancel=True)
+                result: T = await trio.to_thread.run_sync(future.result, abandon_on_cancel=True)
             except trio.Cancelled:
                 future.cancel()
                 raise
-            return found
+            return result
         return await asyncio.wrap_future(future)
 
     def submit(self, work: Coroutine[Any, Any, T]) -> "Future[T]":
@@ -88,7 +88,7 @@ class LoopThread:
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
 
-    def _live(self) -> None:
+    def _run_loop(self) -> None:
         asyncio.set_event_loop(self._loop)
         try:
             self._loop.run_forever()

@@ -126,7 +126,7 @@ class _Pipe:
             self._sent.get_nowait()
 
 
-class _Side:
+class _StreamEnd:
     def __init__(self, peer_id: int, address: str, out: _Pipe, into: _Pipe) -> None:
         self._peer_id = peer_id
         self._address = address
@@ -175,11 +175,11 @@ class SimPeerNetwork:
                 await self._network.travel(self.node_id, peer.node_id, len(request))
                 if delay_s := self._network.extra_delay_s(method):
                     await asyncio.sleep(delay_s)
-                other = self._find(peer, method)
+                listener = self._find(peer, method)
                 reply: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()
-                other.spawn(other.answer(self.node_id, method, request, reply))
+                listener.spawn(listener.answer(self.node_id, method, request, reply))
                 if delay_s := self._network.repeat_delay_s(method):
-                    other.spawn(other.answer_again(self.node_id, method, request, delay_s))
+                    listener.spawn(listener.answer_again(self.node_id, method, request, delay_s))
                 answer = await reply
                 await self._network.travel(peer.node_id, self.node_id, len(answer))
                 return answer
@@ -190,18 +190,21 @@ class SimPeerNetwork:
     async def open_stream(self, peer: Peer, method: str) -> AsyncIterator[PeerStream]:
         """Open a stream. Both directions break together."""
         await self._network.travel(self.node_id, peer.node_id, 0)
-        other = self._find(peer, method)
-        there = _Pipe(self._network, self.node_id, peer.node_id)
-        back = _Pipe(self._network, peer.node_id, self.node_id)
-        connection = asyncio.get_running_loop().create_task(_carry_both(there, back))
+        listener = self._find(peer, method)
+        outbound = _Pipe(self._network, self.node_id, peer.node_id)
+        inbound = _Pipe(self._network, peer.node_id, self.node_id)
+        # A TaskGroup cannot span the `yield`. Either end cancels the task, and so does `kill`.
+        connection = asyncio.get_running_loop().create_task(_carry_both(outbound, inbound))
         self._track_task(connection)
-        serving = other.spawn(other.serve_stream(method, _Side(self.node_id, self._address, back, there), connection))
+        serving = listener.spawn(
+            listener.serve_stream(method, _StreamEnd(self.node_id, self._address, inbound, outbound), connection)
+        )
         try:
-            yield _Side(peer.node_id, peer.address, there, back)
+            yield _StreamEnd(peer.node_id, peer.address, outbound, inbound)
         finally:
             connection.cancel()
-            there.end()
-            back.end()
+            outbound.end()
+            inbound.end()
             if serving.done() and not serving.cancelled():
                 serving.exception()
 
@@ -230,6 +233,7 @@ class SimPeerNetwork:
         """Start work that this node does for a peer. It runs in this node's context, so that it pauses with it."""
         assert not self.dead, "nothing would ever end this work"
         loop = asyncio.get_running_loop()
+        # This stands for gRPC's server, outside the node's TaskGroup. `kill` cancels it; `simulate` reports its errors.
         task: asyncio.Task[None] = loop.create_task(work, context=self._context.copy())  # type: ignore[arg-type]
         self._track_task(task)
         return task
@@ -278,13 +282,13 @@ class SimPeerNetwork:
         return listener
 
 
-async def _carry_both(there: _Pipe, back: _Pipe) -> None:
+async def _carry_both(outbound: _Pipe, inbound: _Pipe) -> None:
     try:
         async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(there.carry())
-            tasks.create_task(back.carry())
+            tasks.create_task(outbound.carry())
+            tasks.create_task(inbound.carry())
     except* PeerGoneError:
         pass
     finally:
-        there.end()
-        back.end()
+        outbound.end()
+        inbound.end()

@@ -42,33 +42,33 @@ class PausableLoop(RealTimeLoop):
     def __init__(self) -> None:
         super().__init__()
         self._ready = PausableCallbacks()
-        self._deaf: dict[int, list[selectors.SelectorKey]] = {}
+        self._unregistered: dict[int, list[selectors.SelectorKey]] = {}
 
     def pause(self, node: int) -> None:
         """Hold back all callbacks of a node from now on."""
         self._ready.held.setdefault(node, [])
-        self._deaf.setdefault(node, [])
+        self._unregistered.setdefault(node, [])
 
     def resume(self, node: int) -> None:
         """Run the callbacks that were held back, and continue as usual."""
         held = self._ready.held.pop(node, [])
-        for key in self._deaf.pop(node, []):
+        for key in self._unregistered.pop(node, []):
             self._selector.register(key.fileobj, key.events, key.data)
         for handle in held:
             self._ready.append(handle)
 
     def _process_events(self, event_list: list[tuple[selectors.SelectorKey, int]]) -> None:
         """Unregister sockets of paused nodes until `resume`: they stay readable and would keep the loop busy."""
-        if self._deaf:
-            event_list = [each for each in event_list if not self._is_unreported(each[0])]
+        if self._unregistered:
+            event_list = [event for event in event_list if not self._unregister_if_paused(event[0])]
         super()._process_events(event_list)  # type: ignore[misc]  # typeshed does not know it
 
-    def _is_unreported(self, key: selectors.SelectorKey) -> bool:
+    def _unregister_if_paused(self, key: selectors.SelectorKey) -> bool:
         for handle in key.data:
-            deaf = None if handle is None else self._deaf.get(_node(handle))
-            if deaf is not None:
+            unregistered = None if handle is None else self._unregistered.get(_node(handle))
+            if unregistered is not None:
                 self._selector.unregister(key.fileobj)
-                deaf.append(key)
+                unregistered.append(key)
                 return True
         return False
 

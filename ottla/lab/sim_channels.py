@@ -23,7 +23,7 @@ from ottla.lab.sim_services import CallEnd, SimCall
 
 CLIENT = 0
 """The node id of the clients' machine in the simulated network: `network.links.cut(CLIENT, 1)`."""
-REPEATED_AFTER_S = 0.2
+RETRANSMIT_AFTER_S = 0.2
 """TCP retransmits after this time without an acknowledgement."""
 PAUSED_CHECK_S, PAUSED_CHECKS = 3.0, 3
 """The SDK's channels send a ping after 6 s, and wait 3 s for the answer."""
@@ -45,12 +45,12 @@ class SimChannels:
     def open(self, address: str) -> grpc.aio.Channel:
         # Only the host counts: a real node keeps its port for clients when that for its peers changes.
         host = address.partition(":")[0]
-        node = next(each for each in self._cluster.nodes if each.address.startswith(f"{host}:"))
+        node = next(node for node in self._cluster.nodes if node.address.startswith(f"{host}:"))
         return cast("grpc.aio.Channel", SimChannel(self, node))
 
     async def connect_kafka(self, address: str) -> BrokerConnection:
         """Open a connection to a Kafka listener. Raises ConnectionRefusedError."""
-        node = next(each for each in self._cluster.nodes if each.kafka.address == address)
+        node = next(node for node in self._cluster.nodes if node.kafka.address == address)
         await self.travel(CLIENT, node.node_id, 0)
         client, server = SimSocket(), SimSocket()
         requests, responses = asyncio.StreamReader(), asyncio.StreamReader()
@@ -79,11 +79,12 @@ class SimChannels:
         began_s = network.loop.time()
         await network.travel(source, target, size)
         waited_s = network.loop.time() - began_s
-        if waited_s > REPEATED_AFTER_S:
+        if waited_s > RETRANSMIT_AFTER_S:
             await asyncio.sleep(self._rng.uniform(0, waited_s))
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Deliver messages in the background, even after the client has closed, as the kernel of its machine does."""
+        # No owner lives long enough for a TaskGroup. `simulate` cancels what is left, and reports errors.
         task = asyncio.get_running_loop().create_task(work)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
@@ -151,12 +152,12 @@ class SimChannel:
 class SimStream:
     """The part of grpc.aio.StreamStreamCall that clients use."""
 
-    def __init__(self, channels: SimChannels, node: SimNode, method: Method, limit_s: float | None) -> None:
-        """limit_s: the deadline that the broker is told."""
+    def __init__(self, channels: SimChannels, node: SimNode, method: Method, timeout_s: float | None) -> None:
         self._channels = channels
         self._node = node
         self._method = method
-        self._limit_s = limit_s
+        self._timeout_s = timeout_s
+        """The timeout that the broker is told."""
         self._sent: asyncio.Queue[bytes | None] = asyncio.Queue()
         self._arrived: asyncio.Queue[bytes | CallEnd] = asyncio.Queue()
         self._end: CallEnd | None = None
@@ -176,15 +177,15 @@ class SimStream:
 
     async def read(self) -> object:
         """Return the next response, or grpc.aio.EOF. Raises AioRpcError, or CancelledError for a cancelled call."""
-        found = await self._arrived.get()
-        if isinstance(found, bytes):
-            return self._method.read(found)
-        self._arrived.put_nowait(found)
-        if found.code is grpc.StatusCode.OK:
+        message = await self._arrived.get()
+        if isinstance(message, bytes):
+            return self._method.read(message)
+        self._arrived.put_nowait(message)
+        if message.code is grpc.StatusCode.OK:
             return grpc.aio.EOF
-        if found is CANCELLED:
+        if message is CANCELLED:
             raise asyncio.CancelledError
-        raise found.error()
+        raise message.error()
 
     def __aiter__(self) -> "SimStream":
         return self
@@ -213,14 +214,14 @@ class SimStream:
         node_id = self._node.node_id
         try:
             await self._channels.travel(CLIENT, node_id, 0)
-            call = SimCall(self._method.path, self._limit_s)
+            call = SimCall(self._method.path, self._timeout_s)
             serving = self._node.serve(call)
             if serving is None:
                 await self._channels.travel(node_id, CLIENT, 0)
                 self._finish(CallEnd(grpc.StatusCode.UNAVAILABLE, "Connection refused"))
                 return
             try:
-                pings = [self._ping()] if self._limit_s is None else []
+                pings = [self._ping()] if self._timeout_s is None else []
                 await run_until_first_ends(self._carry_requests(call), self._carry_answers(call), *pings)
             finally:
                 serving.cancel()

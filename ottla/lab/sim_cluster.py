@@ -30,8 +30,8 @@ from ottla.lab.sim_kafka import KAFKA, KAFKA_PORT, SimKafkaListener, SimSocket
 from ottla.lab.sim_services import SimCall, SimServices
 from ottla.storage.disk import Disk
 
-LEAVE_S = 15.0
-DEATH_S = 1.0
+SHUTDOWN_TIMEOUT_S = 15.0
+KILL_TIMEOUT_S = 1.0
 FOUNDING_S = 30.0
 # Disks of different speeds. A slow disk has much unsynced data when the power is cut.
 SYNC_SECONDS = ((0.0002, 0.004), (0.001, 0.03), (0.01, 0.12))
@@ -46,16 +46,16 @@ class StillRunningError(AssertionError):
 class SimNode:
     """One node, across all runs of its process."""
 
-    def __init__(self, world: "SimCluster", node_id: int) -> None:
+    def __init__(self, cluster: "SimCluster", node_id: int) -> None:
         self.node_id = node_id
-        self.disk = SimDisk(world.stream(f"disk {node_id}"), sync_seconds=world.sync_seconds)
+        self.disk = SimDisk(cluster.stream(f"disk {node_id}"), sync_seconds=cluster.sync_seconds)
         self.broker: Broker | None = None
         self.life: Lifecycle | None = None
         self.address = f"node{node_id}:9190"
         self.kafka = Endpoint(KAFKA, f"node{node_id}", KAFKA_PORT)
-        self.voters = tuple(range(1, world.size + 1))
-        self._world = world
-        self._life: ProcessDisk | None = None
+        self.voters = tuple(range(1, cluster.size + 1))
+        self._cluster = cluster
+        self._process_disk: ProcessDisk | None = None
         self._network: SimPeerNetwork | None = None
         self._services: SimServices | None = None
         self._listener: SimKafkaListener | None = None
@@ -87,31 +87,32 @@ class SimNode:
         self.disk.kill()
         self.lives += 1
         loop = asyncio.get_running_loop()
-        self._task = loop.create_task(self._live(), name=f"node {self.node_id}")
+        # A process may fail without ending the test, so it is in no TaskGroup. `_die` awaits it.
+        self._task = loop.create_task(self._run_process(), name=f"node {self.node_id}")
 
     def shown_ms(self) -> int:
         """Return the time that the wall clock of the node's machine shows."""
-        return self._world.wall_ms() + self.clock_off_ms
+        return self._cluster.wall_ms() + self.clock_off_ms
 
-    async def _live(self) -> None:
+    async def _run_process(self) -> None:
         NODE.set(self.node_id)
-        world, config = self._world, self._world.config(self)
-        INTERLEAVING.set(Interleaving(world.stream(f"delays {self.node_id} life {self.lives}"), world.yield_chance))
-        life = self._life = ProcessDisk(self.disk)
+        cluster, config = self._cluster, self._cluster.config(self)
+        INTERLEAVING.set(Interleaving(cluster.stream(f"delays {self.node_id} life {self.lives}"), cluster.yield_chance))
+        process_disk = self._process_disk = ProcessDisk(self.disk)
         address = self.address
         network = self._network = SimPeerNetwork(
-            world.network, self.node_id, address, lambda: self.broker.lineage if self.broker is not None else ""
+            cluster.network, self.node_id, address, lambda: self.broker.lineage if self.broker is not None else ""
         )
         self.broker = self._services = self._listener = None
-        rng = world.stream(f"node {self.node_id} life {self.lives}")
+        rng = cluster.stream(f"node {self.node_id} life {self.lives}")
         host, port = address.split(":")
-        advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if world.has_kafka else {})
-        disk, clock = world.hardware(self, life)
-        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), world.stores.open_store)
+        advertised = {"PEER": Endpoint("PEER", host, int(port))} | ({KAFKA: self.kafka} if cluster.has_kafka else {})
+        disk, clock = cluster.hardware(self, process_disk)
+        environment = BrokerEnvironment(disk, network, rng, clock, NodeCounters(), cluster.stores.open_store)
         self.broker = await Broker.open(config, environment, advertised)
-        world.on_opened.run(self.broker)
+        cluster.on_opened.run(self.broker)
         self.life = Lifecycle(self.broker)
-        if world.has_kafka:
+        if cluster.has_kafka:
             self._listener = SimKafkaListener(self.broker, advertised)
             network.spawn(self._listener.open_when_unfenced())
         await self.life.run_broker()
@@ -125,17 +126,18 @@ class SimNode:
 
     def serve(self, call: SimCall) -> asyncio.Task[None] | None:
         """Answer a client's call until it ends or the process dies. Returns None when the node is not listening."""
-        if self.broker is None or self._network is None or self._life is None or not self.listens:
+        if self.broker is None or self._network is None or self._process_disk is None or not self.listens:
             return None
         if self._services is None:
-            self._services = SimServices(self.broker, self._life)
+            self._services = SimServices(self.broker, self._process_disk)
         return self._network.spawn(self._services.answer(call))
 
     async def lose_folder(self) -> None:
         """Kill the process and replace its disk by an empty one."""
         await self.cut_power()
         self.disk = SimDisk(
-            self._world.stream(f"disk {self.node_id} after life {self.lives}"), sync_seconds=self._world.sync_seconds
+            self._cluster.stream(f"disk {self.node_id} after life {self.lives}"),
+            sync_seconds=self._cluster.sync_seconds,
         )
 
     async def leave(self, safe_stop_timeout_s: float = 0) -> None:
@@ -146,7 +148,7 @@ class SimNode:
             assert self.life is not None
             self.life.stop()
         if self._task is not None:
-            await asyncio.wait([self._task], timeout=LEAVE_S)
+            await asyncio.wait([self._task], timeout=SHUTDOWN_TIMEOUT_S)
         if self.alive:
             await self.kill()
 
@@ -160,16 +162,16 @@ class SimNode:
 
     async def _die(self, lose: Callable[[], None]) -> None:
         self.check_outcome()
-        self._world.resume(self.node_id)
-        if self._life is not None:
-            self._life.kill()
+        self._cluster.resume(self.node_id)
+        if self._process_disk is not None:
+            self._process_disk.kill()
         if self._network is not None:
             self._network.kill()
         lose()
         self.broker = None
         if (task := self._task) is not None:
             task.cancel()
-            _, lingering = await asyncio.wait([task], timeout=DEATH_S)
+            _, lingering = await asyncio.wait([task], timeout=KILL_TIMEOUT_S)
             # The end of another fault may have started the node again.
             if self._task is task:
                 self.outcome()
@@ -237,7 +239,7 @@ class SimCluster(Nodes):
 
     def config(self, node: SimNode) -> NodeConfig:
         """Return a node's settings, with the current addresses of the voters."""
-        voters = ",".join(f"{each}@{self.address(each)}" for each in node.voters)
+        voters = ",".join(f"{voter}@{self.address(voter)}" for voter in node.voters)
         return NodeConfig(node_id=node.node_id, controller_quorum_voters=voters, static=self.static, **self.settings)
 
     def hardware(self, node: SimNode, disk: Disk) -> tuple[Disk, SystemClock]:
@@ -292,7 +294,7 @@ class SimCluster(Nodes):
 
     @property
     def reachable(self) -> frozenset[int]:
-        return frozenset(each for each in self._reachable_nodes if self.node(each).disk.capacity is None)
+        return frozenset(node for node in self._reachable_nodes if self.node(node).disk.capacity is None)
 
     @property
     def without_faults(self) -> frozenset[int]:
@@ -302,7 +304,7 @@ class SimCluster(Nodes):
         self.network.note(text)
 
     async def state(self) -> ClusterState:
-        return state_of([each for each in self.brokers() if each.node_id in self._reachable_nodes])
+        return state_of([broker for broker in self.brokers() if broker.node_id in self._reachable_nodes])
 
     @property
     def links(self) -> Links:

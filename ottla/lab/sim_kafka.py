@@ -14,11 +14,12 @@ KAFKA, KAFKA_PORT = "KAFKA", 9092
 
 
 class SimSocket(asyncio.Transport):
-    """One end of a connection. sent: what is on its way to the other end; empty bytes end the connection."""
+    """One end of a connection."""
 
     def __init__(self) -> None:
         super().__init__()
         self.sent: asyncio.Queue[bytes] = asyncio.Queue()
+        """What is on its way to the other end. Empty bytes end the connection."""
         self.reading = asyncio.Event()
         self.reading.set()
         self._is_closing = False

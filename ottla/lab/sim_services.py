@@ -31,17 +31,15 @@ class CallEnd(NamedTuple):
 
 
 class SimCall:
-    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the services use.
+    """A call on the broker's side. It has the methods of grpc.aio.ServicerContext that the services use."""
 
-    requests: messages that have arrived. answers: messages to deliver to the client, and finally a CallEnd.
-    """
-
-    def __init__(self, path: str, limit_s: float | None) -> None:
-        """limit_s: the client's timeout."""
+    def __init__(self, path: str, timeout_s: float | None) -> None:
         self.path = path
         self.requests: asyncio.Queue[bytes] = asyncio.Queue()
+        """The messages that have arrived."""
         self.answers: asyncio.Queue[bytes | CallEnd] = asyncio.Queue()
-        self._ends_s = None if limit_s is None else asyncio.get_running_loop().time() + limit_s
+        """The messages to deliver to the client, and finally a CallEnd."""
+        self._ends_s = None if timeout_s is None else asyncio.get_running_loop().time() + timeout_s
         self._handler: Any = None
 
     async def answer(self, handler: Any) -> None:
@@ -112,5 +110,5 @@ class SimServices:
     async def answer(self, call: SimCall) -> None:
         """Serve a call until it ends."""
         details: Any = _CallDetails(call.path)
-        found = (each.service(details) for each in self._handlers)
-        await call.answer(next(each for each in found if each is not None))
+        methods = (handler.service(details) for handler in self._handlers)
+        await call.answer(next(method for method in methods if method is not None))

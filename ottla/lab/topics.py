@@ -45,10 +45,10 @@ class TopicClient(Protocol):
         ...
 
 
-def too_few(topic: str, count: int | None, found: Sequence[ConsumerRecord], timeout_s: float) -> TimedOutError:
+def too_few(topic: str, count: int | None, records: Sequence[ConsumerRecord], timeout_s: float) -> TimedOutError:
     """Return the error that `read` raises at its timeout."""
-    wanted = "all, which needs the end of any open transaction" if count is None else str(count)
-    last = f"; the last was {found[-1].value!r:.80}" if found else ""
+    expected = "all, which needs the end of any open transaction" if count is None else str(count)
+    last = f"; the last was {records[-1].value!r:.80}" if records else ""
     return TimedOutError(
-        f"after {timeout_s:g} s only {len(found)} records of {topic} have arrived; expected {wanted}{last}"
+        f"after {timeout_s:g} s only {len(records)} records of {topic} have arrived; expected {expected}{last}"
     )

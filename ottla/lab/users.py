@@ -61,8 +61,13 @@ class ClusterUser:
         return self._login.librdkafka_settings()
 
     def allow(self, *operations: str, topic: str = "", group: str = "", cluster: bool = False) -> None:
-        """Allow operations such as "read" and "write", and wait until all nodes know it. A name that ends with `*`
-        is a prefix.
+        """Allow operations, and wait until all nodes know it.
+
+        Args:
+            operations: Such as "read" and "write".
+            topic: A topic's name, or a prefix that ends with `*`.
+            group: A group's id, or a prefix that ends with `*`.
+            cluster: Whether the operations are allowed on the cluster.
         """
         self._users.add_rights(self._acls(operations, topic, group, cluster))
 
@@ -93,7 +98,7 @@ class ClusterUsers:
     """Creates users and rights as the admin. Its methods may be called from any thread."""
 
     def __init__(self, thread: LoopThread, nodes: Nodes, admin: UserLogin, folder: Path) -> None:
-        """admin: with the address of each node, in the order of their ids. folder: for the users' files."""
+        """Take the admin's login, with the nodes' addresses in the order of their ids, and a folder for files."""
         self._thread = thread
         self._nodes = nodes
         self._login = admin
@@ -146,5 +151,5 @@ class ClusterUsers:
     async def _metadata_offset(self, node: int) -> int:
         async with BROKERS.open(self._addresses[node], self._config) as channel:
             request = pb.GetMetadataRequest(topics=[""])
-            answer = await AdminServiceStub(channel).GetMetadata(request, timeout=call_timeout_s(TIMEOUT_S))
-        return answer.metadata_offset
+            response = await AdminServiceStub(channel).GetMetadata(request, timeout=call_timeout_s(TIMEOUT_S))
+        return response.metadata_offset

@@ -1,6 +1,8 @@
 """Waits for a condition. A timeout error names the condition and what was observed instead."""
 
 import asyncio
+import inspect
+from typing import Any
 
 from ottla.common.clock import real_time
 from ottla.errors import ErrorCode, OttlaError
@@ -15,10 +17,11 @@ class TimedOutError(OttlaError, TimeoutError):
 
 
 class ConditionWait:
-    """One wait for a condition, polled at growing intervals. what: describes the expected state."""
+    """One wait for a condition, polled at growing intervals."""
 
     def __init__(self, what: str, timeout_s: float) -> None:
         self._what = what
+        """Describes the expected state, for the error."""
         self._timeout_s = timeout_s
         self._ends_s = _now_s() + timeout_s
         self.pause_s = FIRST_PAUSE_S
@@ -41,3 +44,15 @@ def _now_s() -> float:
         return asyncio.get_running_loop().time()
     except RuntimeError:
         return real_time.perf_counter()
+
+
+def condition_source(condition: Any) -> str:
+    """Return the source text of a condition, or its repr. Raises OttlaError when it cannot be called."""
+    __tracebackhide__ = True
+    if not callable(condition):
+        raise OttlaError(f"{condition!r} is a value, not a condition; write `lambda:` before it")
+    try:
+        lines, _ = inspect.getsourcelines(condition)
+    except (OSError, TypeError):
+        return repr(condition)
+    return " ".join(line.strip() for line in lines[:3])

@@ -20,7 +20,7 @@ class OffsetInvariant(Protocol):
     """A client's guarantee about the offsets that it commits."""
 
     def check_offsets(self, offsets: CommittedOffsets, brokers: Sequence[Broker]) -> None:
-        """Check the offsets of one coordinator. brokers: all that run. Raises AssertionError."""
+        """Check the offsets of one coordinator against all running brokers. Raises AssertionError."""
         ...
 
 
@@ -28,8 +28,8 @@ def check_groups(broker: Broker) -> None:
     """Check that no partition belongs to two members of a KIP-848 group. Raises AssertionError."""
     for shard in broker.coordinators.all_shards():
         for name, group in shard.machine.groups.consumer.groups.items():
-            owners = Counter(each for one in group.committed.members.values() for each in one.has)
-            twice = sorted(each for each, count in owners.items() if count > 1)
+            owners = Counter(partition for member in group.committed.members.values() for partition in member.has)
+            twice = sorted(partition for partition, count in owners.items() if count > 1)
             assert not twice, f"two members of group {name} on node {broker.node_id} own {twice[0]}"
 
 
@@ -44,10 +44,10 @@ class ClassicGroupInvariant:
         for shard in broker.coordinators.all_shards():
             for name, group in shard.machine.groups.classic.items():
                 if group.state is ClassicGroupState.STABLE:
-                    found = sorted(each.assignment for each in group.members.values())
+                    assignments = sorted(member.assignment for member in group.members.values())
                     # A group that was deleted starts again with the first generation, and with another leader.
-                    before = self._assignments.setdefault((name, group.generation, group.leader_id), found)
-                    assert found == before, (
+                    before = self._assignments.setdefault((name, group.generation, group.leader_id), assignments)
+                    assert assignments == before, (
                         f"generation {group.generation} of group {name} has two assignments on node {broker.node_id}"
                     )
 
@@ -63,14 +63,14 @@ class OffsetReplayInvariant:
         """Yield the groups whose offsets differ."""
         for shard in broker.coordinators.all_shards():
             try:
-                found, expected = shard.require_loaded().offsets, self._replay(shard)
+                offsets, expected = shard.require_loaded().offsets, self._replay(shard)
             except OttlaError:
                 # The coordinator is loading, or its log cannot be read.
                 continue
-            for group in sorted({*found.groups(), *expected.groups()}):
-                if found.of(group) != expected.of(group):
+            for group in sorted({*offsets.groups(), *expected.groups()}):
+                if offsets.of(group) != expected.of(group):
                     yield (
-                        f"group {group} on node {broker.node_id} has the offsets {found.of(group)}, but its log has "
+                        f"group {group} on node {broker.node_id} has the offsets {offsets.of(group)}, but its log has "
                         f"{expected.of(group)} (A3)"
                     )
 

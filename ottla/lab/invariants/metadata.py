@@ -9,7 +9,7 @@ from ottla.kraft.metadata.records import NO_LEADER
 
 
 def check_image(image: MetadataImage, unsettled: Collection[int] = ()) -> None:
-    """Check the invariants of one image. unsettled: brokers that are fenced but still in some ISRs."""
+    """Check the invariants of one image. The `unsettled` brokers may be fenced and still in some ISRs."""
     eligible = {node_id for node_id, broker in image.brokers.items() if broker.eligible}
     eligible.update(unsettled)
     assert {topic.name: topic for topic in image.topics_by_id.values()} == image.topics_by_name

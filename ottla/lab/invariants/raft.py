@@ -21,8 +21,8 @@ class RaftInvariants:
         """Compare a node with everything seen so far. Raises AssertionError."""
         node, raft = broker.node_id, broker.driver.node
         if raft.leader_id == node:
-            other = self._leaders.setdefault(raft.term, node)
-            assert other == node, f"nodes {other} and {node} both led term {raft.term} (Election Safety)"
+            first_leader = self._leaders.setdefault(raft.term, node)
+            assert first_leader == node, f"nodes {first_leader} and {node} both led term {raft.term} (Election Safety)"
             assert raft.term <= self._highest_term or raft.last_index >= self._highest, (
                 f"node {node} leads term {raft.term} without the committed entry {self._highest} (Leader Completeness)"
             )

@@ -27,7 +27,7 @@ class RaftLeaderInvariants:
                 self._check_commit_term(raft)
                 _check_durable_majority(raft, never_damaged)
                 _check_membership_changes(raft)
-        self._committed = max([self._committed, *(each.driver.node.commit_index for each in brokers)])
+        self._committed = max([self._committed, *(broker.driver.node.commit_index for broker in brokers)])
 
     def _check_commit_term(self, raft: RaftNode) -> None:
         index = raft.commit_index
@@ -45,9 +45,9 @@ def _check_durable_majority(raft: RaftNode, brokers: Sequence[Broker]) -> None:
         return
     voters = raft.membership.voters
     lacking = [
-        each.node_id
-        for each in brokers
-        if each.node_id in voters and each.driver.node.persisted_index < raft.commit_index
+        broker.node_id
+        for broker in brokers
+        if broker.node_id in voters and broker.driver.node.persisted_index < raft.commit_index
     ]
     assert 2 * len(lacking) < len(voters), (
         f"entry {raft.commit_index} is committed, but of the voters {sorted(voters)}, {lacking} have not synced it "
@@ -67,4 +67,4 @@ def _check_membership_changes(raft: RaftNode) -> None:
 
 def _uncommitted_changes(raft: RaftNode) -> list[int]:
     indexes = range(raft.commit_index + 1, raft.last_index + 1)
-    return [each for each in indexes if raft.entry_at(each).kind is EntryKind.MEMBERSHIP]
+    return [index for index in indexes if raft.entry_at(index).kind is EntryKind.MEMBERSHIP]

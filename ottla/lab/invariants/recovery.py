@@ -19,11 +19,13 @@ class RecoveryInvariants:
         self._before_damage: dict[int, dict[str, bytes]] = {}
 
     def note_damage(self, node: int, disk: SimDisk, path: str, content: bytes | None) -> None:
-        """Call this before a file of a stopped node gets this content. None: it is deleted."""
+        """Call this before a file of a stopped node gets this content, or is deleted if it is None."""
         files, batches = disk.files(), dict[str, bytes]()
         for partition in self._last_opened[node].replicas.partitions.values():
             # A compaction that was interrupted may be completed at the start.
-            for segment in () if partition.log.config.compacts else partition.log.segments:
+            if partition.log.config.compacts:
+                continue
+            for segment in partition.log.segments:
                 if batch := _last_committed_batch(partition, files.get(segment.path, b"")[: segment.size]):
                     batches[segment.path] = batch
         if path in batches and batches[path] not in (content or b""):
@@ -40,16 +42,16 @@ class RecoveryInvariants:
         self._last_opened[node] = broker
         assert not disk.exists(CLEAN_FILE), f"a crash of node {node} would count as a clean shutdown (S4)"
         for path, batch in self._before_damage.pop(node, {}).items():
-            assert any(batch in each for each in disk.files().values()), (
+            assert any(batch in content for content in disk.files().values()), (
                 f"node {node} has deleted intact, committed records of {path} at its start (S2, S6)"
             )
 
 
 def _last_committed_batch(partition: Partition, data: bytes) -> bytes:
-    committed, found = min(partition.high_watermark, partition.log.synced_offset), b""
+    committed, batch = min(partition.high_watermark, partition.log.synced_offset), b""
     # An earlier fault may have damaged the file.
     with suppress(OttlaError):
         for position, header in iter_validated(data):
             if partition.log.local_start_offset < header.next_offset <= committed:
-                found = data[position : position + header.size]
-    return found
+                batch = data[position : position + header.size]
+    return batch

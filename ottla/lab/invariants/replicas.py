@@ -28,15 +28,13 @@ class ReplicaInvariants:
     def __init__(
         self, cluster: SimCluster, damaged: Collection[int] = (), damaged_replicas: Collection[tuple[int, str]] = ()
     ) -> None:
-        """The caller may change both collections.
-
-        damaged: nodes that are not checked, because a fault has destroyed their data. damaged_replicas: the node and
-        folder of single replicas that are not checked until their repair.
-        """
+        """Keep both collections, which the caller may change later."""
         self._damaged_replicas = damaged_replicas
+        """The node and folder of single replicas that are not checked until their repair."""
         self._ever_damaged_replicas: set[tuple[int, str]] = set()
         self._cluster = cluster
         self._damaged = damaged
+        """The nodes that are not checked, because a fault has destroyed their data."""
         self._ever_damaged: set[int] = set()
         # (partition, base offset) -> (leader epoch, CRC)
         self._batches: dict[tuple[TopicIdPartition, int], tuple[int, int]] = {}
@@ -59,9 +57,9 @@ class ReplicaInvariants:
                 if self.is_checked(broker, partition):
                     replicas[identity, broker.node_id] = partition
                     self._note_committed(partition)
-        for topic, number, found in self._image.partitions():
+        for topic, number, state in self._image.partitions():
             identity = TopicIdPartition(topic.topic_id, number)
-            for node_id in (*found.isr, *found.elr):
+            for node_id in (*state.isr, *state.elr):
                 candidate = replicas.get((identity, node_id))
                 if candidate is not None:
                     self._check_candidate(node_id, candidate)
@@ -70,31 +68,31 @@ class ReplicaInvariants:
         """Check a replica whose high watermark has moved, and those that may be elected. Raises AssertionError."""
         identity, replicas = partition.identity, dict[int, Partition]()
         brokers = self.intact_brokers()
-        for each in brokers:
-            if each.image.offset > self._image.offset:
-                self._image = each.image
-            replica = each.replicas.partitions.get(identity)
-            if replica is not None and self.is_checked(each, replica):
-                replicas[each.node_id] = replica
-        found = self._image.partition(*identity)
-        if replicas.get(broker.node_id) is partition and found is not None:
+        for peer in brokers:
+            if peer.image.offset > self._image.offset:
+                self._image = peer.image
+            replica = peer.replicas.partitions.get(identity)
+            if replica is not None and self.is_checked(peer, replica):
+                replicas[peer.node_id] = replica
+        state = self._image.partition(*identity)
+        if replicas.get(broker.node_id) is partition and state is not None:
             self._note_committed(partition)
             self._check_leader(broker, partition, brokers)
             if broker.node_id not in self._ever_damaged:
                 check_storage(broker.node_id, partition.log, self._cluster.node(broker.node_id).disk)
             for node_id, candidate in replicas.items():
-                if node_id in found.isr or node_id in found.elr:
+                if node_id in state.isr or node_id in state.elr:
                     self._check_candidate(node_id, candidate)
 
     def intact_brokers(self) -> list[Broker]:
         """Return the running brokers whose data no fault is destroying."""
         self._ever_damaged.update(self._damaged)
         self._ever_damaged_replicas.update(self._damaged_replicas)
-        return [each for each in self._cluster.brokers() if each.node_id not in self._damaged]
+        return [broker for broker in self._cluster.brokers() if broker.node_id not in self._damaged]
 
     def never_damaged_brokers(self) -> list[Broker]:
         """Return the running brokers whose data no fault has destroyed at any time."""
-        return [each for each in self.intact_brokers() if each.node_id not in self._ever_damaged]
+        return [broker for broker in self.intact_brokers() if broker.node_id not in self._ever_damaged]
 
     def _note_committed(self, partition: Partition) -> None:
         offset = partition.high_watermark
@@ -114,10 +112,10 @@ class ReplicaInvariants:
             f"{candidate.name} on node {node_id}, which may be elected: "
             f"its disk holds {log.synced_offset} of {offset} committed (I2, I3)"
         )
-        found = log.epoch_at(offset - 1)
-        assert offset <= log.local_start_offset or found == epoch, (
+        actual_epoch = log.epoch_at(offset - 1)
+        assert offset <= log.local_start_offset or actual_epoch == epoch, (
             f"{candidate.name} on node {node_id}, which may be elected: "
-            f"the record before {offset} is of epoch {found}, the committed one was of {epoch} (I1)"
+            f"the record before {offset} is of epoch {actual_epoch}, the committed one was of {epoch} (I1)"
         )
 
     def check_logs(self) -> None:
@@ -147,9 +145,10 @@ class ReplicaInvariants:
                     _check_checksums(where, batches)
                     headers = [header for _, header in iter_headers(batches)]
                     assert headers or log.config.compacts, f"{where} has no records from {offset} at the end"
-                    for header in () if log.config.compacts else headers:
-                        assert header.base_offset <= offset, f"{where} lacks offset {offset} at the end"
-                        offset = header.next_offset
+                    if not log.config.compacts:
+                        for header in headers:
+                            assert header.base_offset <= offset, f"{where} lacks offset {offset} at the end"
+                            offset = header.next_offset
                     offset = headers[-1].next_offset if headers else log.log_end_offset
         self._checked_to.clear()
         self.check_logs()
@@ -182,8 +181,8 @@ class ReplicaInvariants:
         """A role is served only while the newest image gives it to this node, in that epoch. Raises AssertionError."""
         for identity, partition in broker.replicas.partitions.items():
             if isinstance(partition.role, LeaderState):
-                found = broker.image.partition(*identity)
-                named = (found.leader, found.leader_epoch) if found is not None else None
+                state = broker.image.partition(*identity)
+                named = (state.leader, state.leader_epoch) if state is not None else None
                 assert named == (broker.node_id, partition.leader_epoch), (
                     f"node {broker.node_id} serves {partition.name} as its leader of epoch {partition.leader_epoch}; "
                     f"its metadata names {named}"
@@ -211,14 +210,14 @@ class ReplicaInvariants:
             if broker.node_id in self._ever_damaged:
                 _check_checksums(where, batches)
             for _, header in iter_headers(batches):
-                found = (header.partition_leader_epoch, header.crc)
+                epoch_crc = (header.partition_leader_epoch, header.crc)
                 key = (partition.identity, header.base_offset)
-                known = self._batches.setdefault(key, found)
-                assert known == found, (
-                    f"{where}: at {header.base_offset} is (epoch, CRC) {found}, committed was {known}"
+                known = self._batches.setdefault(key, epoch_crc)
+                assert known == epoch_crc, (
+                    f"{where}: at {header.base_offset} is (epoch, CRC) {epoch_crc}, committed was {known}"
                 )
-                assert log.epoch_at(header.last_offset) == found[0], (
-                    f"{where}: the leader epochs do not list epoch {found[0]} for offset {header.last_offset} (I1)"
+                assert log.epoch_at(header.last_offset) == epoch_crc[0], (
+                    f"{where}: the leader epochs do not list epoch {epoch_crc[0]} for offset {header.last_offset} (I1)"
                 )
                 offset = header.last_offset + 1
         self._checked_to[partition] = offset
@@ -228,20 +227,20 @@ class ReplicaInvariants:
         if not isinstance(state, LeaderState):
             return
         key = (partition.identity, state.leader_epoch)
-        other = self._leaders.setdefault(key, broker.node_id)
-        assert other == broker.node_id, (
-            f"nodes {other} and {broker.node_id} both led {partition.name} in epoch {state.leader_epoch}"
+        first_leader = self._leaders.setdefault(key, broker.node_id)
+        assert first_leader == broker.node_id, (
+            f"nodes {first_leader} and {broker.node_id} both led {partition.name} in epoch {state.leader_epoch}"
         )
         self._check_durable(partition, state, intact)
 
     def _check_durable(self, partition: Partition, state: LeaderState, intact: list[Broker]) -> None:
         """Check that committed records are fsynced on `min.insync.replicas` nodes (S5), if all nodes are up."""
         holders = [
-            max(found.log.synced_offset, self._restored_end(found))
+            max(replica.log.synced_offset, self._restored_end(replica))
             for broker in intact
             if broker.node_id in state.replicas
-            and (found := broker.replicas.partitions.get(partition.identity)) is not None
-            and (broker.node_id, found.log.folder) not in self._damaged_replicas
+            and (replica := broker.replicas.partitions.get(partition.identity)) is not None
+            and (broker.node_id, replica.log.folder) not in self._damaged_replicas
         ]
         # A higher setting does not apply to earlier commits.
         needed = min(state.effective_min_isr, self._lowest_min_isr.get(partition.identity, len(state.replicas)))

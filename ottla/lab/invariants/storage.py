@@ -27,8 +27,10 @@ def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
 
 def check_failed_syncs(broker: Broker, disk: SimDisk) -> None:
     """Check that a log is offline after a sync of one of its segments has failed (S1). Raises AssertionError."""
-    for log in broker.directory.logs.values() if disk.failed_syncs else ():
-        assert log.offline is not None or disk.failed_syncs.isdisjoint(each.path for each in log.segments), (
+    if not disk.failed_syncs:
+        return
+    for log in broker.directory.logs.values():
+        assert log.offline is not None or disk.failed_syncs.isdisjoint(segment.path for segment in log.segments), (
             f"{log.folder} on node {broker.node_id} is still used after a failed sync (S1)"
         )
 

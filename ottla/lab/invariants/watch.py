@@ -37,7 +37,7 @@ class InvariantWatch:
     def __init__(
         self, cluster: SimCluster, damaged: Collection[int], damaged_replicas: Collection[tuple[int, str]] = ()
     ) -> None:
-        """damaged, damaged_replicas: as for ReplicaInvariants."""
+        """Watch a cluster, except the damaged nodes and replicas, which ReplicaInvariants describes."""
         self._cluster = cluster
         self._replicas = ReplicaInvariants(cluster, damaged, damaged_replicas)
         self._compaction = CompactionInvariant(self._replicas)
@@ -69,9 +69,10 @@ class InvariantWatch:
             earlier, failed_syncs = failed_syncs, set(self._failed_metadata_syncs())
             assert not earlier & failed_syncs, min(earlier & failed_syncs)
             self._request_sweep()
-            for broker in () if sweep % SWEEPS_PER_REPLAY else self._replicas.readable_brokers():
-                self._transactions.check_transactions(broker)
-                self._compaction.check_final_values(broker)
+            if sweep % SWEEPS_PER_REPLAY == 0:
+                for broker in self._replicas.readable_brokers():
+                    self._transactions.check_transactions(broker)
+                    self._compaction.check_final_values(broker)
             if before := set(self._problems()):
                 await asyncio.sleep(REACTION_S)
                 for problem in self._problems():
@@ -141,9 +142,9 @@ class InvariantWatch:
                 invariant.check_offsets(shard.machine.offsets, brokers)
 
     def _check_cluster_id(self, broker: Broker) -> None:
-        if found := broker.incarnation.cluster_id:
-            self._cluster_id = self._cluster_id or found
-            assert found == self._cluster_id, f"node {broker.node_id} belongs to a second cluster"
+        if cluster_id := broker.incarnation.cluster_id:
+            self._cluster_id = self._cluster_id or cluster_id
+            assert cluster_id == self._cluster_id, f"node {broker.node_id} belongs to a second cluster"
 
     def _sweep(self) -> None:
         if self._violation is not None:

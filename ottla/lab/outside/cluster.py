@@ -33,16 +33,17 @@ class MissingKafkaClientError(OttlaError):
 class ExternalCluster:
     """Connects to a cluster that is already running: one of Ottla, at its gRPC or Kafka listener, or of Apache Kafka.
 
-        with Outside("127.0.0.1:9092") as cluster:
+        with ExternalCluster("127.0.0.1:9092") as cluster:
             topic = cluster.topic()
 
     For TLS and a login, set OTTLA_CLIENT_CONFIG. Topics that are created here are deleted at the end.
     """
 
     def __init__(self, bootstrap: str, *, name: str = "outside") -> None:
-        """bootstrap: host:port,... name: prefix of the names that `topic()` and `group()` generate."""
         self._bootstrap = bootstrap
+        """The addresses, as host:port,..."""
         self._name = name
+        """The prefix of the names that `topic()` and `group()` generate."""
         self._thread: LoopThread | None = None
         self._topics: OutsideTopics | None = None
 
@@ -76,10 +77,10 @@ class ExternalCluster:
                 f"an external cluster needs confluent-kafka: pip install 'ottla[testing]' ({error})"
             ) from None
         client, grpc = await _connect(self._bootstrap)
-        brokers = sorted((await client.refresh_metadata([])).brokers, key=lambda each: each.node_id)
-        nodes = OutsideNodes(client, [each.node_id for each in brokers])
+        brokers = sorted((await client.refresh_metadata([])).brokers, key=lambda broker: broker.node_id)
+        nodes = OutsideNodes(client, [broker.node_id for broker in brokers])
         topics = self._topics = OutsideTopics(client)
-        grpc, kafka = grpc or await _grpc_listeners(brokers), ",".join(address_of(each) for each in brokers)
+        grpc, kafka = grpc or await _grpc_listeners(brokers), ",".join(address_of(broker) for broker in brokers)
         # The random part avoids names that earlier runs or other programs have used.
         numbers = map(f"{secrets.token_hex(NAME_BYTES)}-{{}}".format, itertools.count(1))
         return Cluster(thread, nodes, topics, grpc, kafka, self._name, numbers, librdkafka=client.librdkafka_settings())
@@ -104,7 +105,7 @@ async def _connect(bootstrap: str) -> tuple[KafkaClient, str]:
             nodes = (await admin.describe_cluster()).brokers
     except ClientError as error:
         raise NoBrokerError(f"there is no cluster at {bootstrap}: {refusal}; {error}") from None
-    addresses = [each.kafka_address for each in nodes if each.kafka_address]
+    addresses = [node.kafka_address for node in nodes if node.kafka_address]
     if not addresses:
         raise NoBrokerError(f"the nodes at {bootstrap} have no Kafka listener, which is required")
     return KafkaClient(",".join(addresses)), bootstrap
@@ -112,8 +113,8 @@ async def _connect(bootstrap: str) -> tuple[KafkaClient, str]:
 
 async def _grpc_listeners(brokers: Sequence[MetadataResponseBroker]) -> str:
     """Return bootstrap addresses for Ottla's own clients, or "" when the brokers are not Ottla's."""
-    found = []
-    for each in brokers:
-        async with logged_in(address_of(each)) as listener:
-            found.append(await grpc_address(listener, brokers))
-    return ",".join(filter(None, found))
+    addresses = []
+    for broker in brokers:
+        async with logged_in(address_of(broker)) as listener:
+            addresses.append(await grpc_address(listener, brokers))
+    return ",".join(filter(None, addresses))

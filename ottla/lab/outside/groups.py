@@ -11,7 +11,7 @@ from ottla.client.kafka.errors import retry_while_unavailable
 from ottla.client.records import TopicPartition
 from ottla.lab.outside.partitions import EARLIEST, LATEST, Partitions, completed
 
-ATTEMPT_S = 3.0
+ATTEMPT_TIMEOUT_S = 3.0
 """How long one attempt may take. While a new cluster has no coordinators yet, librdkafka 2.16 asks for one three times
 within a fraction of a second, and then only waits for its timeout.
 """
@@ -36,39 +36,39 @@ class Groups:
     async def facts(self, group_id: str) -> GroupFacts | None:
         """Describe a group. Returns None when it does not exist. The epochs of KIP-848 groups are unknown."""
 
-        async def ask() -> GroupFacts | None:
+        async def attempt() -> GroupFacts | None:
             subject = f"group {group_id}"
-            groups = self._admin.describe_consumer_groups([group_id], request_timeout=ATTEMPT_S)
-            found = await completed(groups[group_id], subject)
-            if found.state is ConsumerGroupState.DEAD:
+            groups = self._admin.describe_consumer_groups([group_id], request_timeout=ATTEMPT_TIMEOUT_S)
+            description = await completed(groups[group_id], subject)
+            if description.state is ConsumerGroupState.DEAD:
                 return None
-            wanted = [ConsumerGroupTopicPartitions(group_id)]
-            offsets = self._admin.list_consumer_group_offsets(wanted, request_timeout=ATTEMPT_S)
-            found_offsets = (await completed(offsets[group_id], subject)).topic_partitions
-            committed = {TopicPartition(each.topic, each.partition): each.offset for each in found_offsets}
-            kind = "consumer" if found.type is ConsumerGroupType.CONSUMER else "classic"
-            members = tuple(_member(kind, each) for each in found.members)
+            groups_to_list = [ConsumerGroupTopicPartitions(group_id)]
+            offsets = self._admin.list_consumer_group_offsets(groups_to_list, request_timeout=ATTEMPT_TIMEOUT_S)
+            positions = (await completed(offsets[group_id], subject)).topic_partitions
+            committed = {TopicPartition(position.topic, position.partition): position.offset for position in positions}
+            kind = "consumer" if description.type is ConsumerGroupType.CONSUMER else "classic"
+            members = tuple(_member(kind, position) for position in description.members)
             return GroupFacts(
                 group_id,
-                STATES[found.state],
+                STATES[description.state],
                 kind,
-                found.partition_assignor,
-                found.coordinator.id,
+                description.partition_assignor,
+                description.coordinator.id,
                 members,
                 await self._facts(committed, members),
                 -1,
                 time.time_ns() // 1_000_000,
             )
 
-        return await retry_while_unavailable(ask)
+        return await retry_while_unavailable(attempt)
 
     async def _facts(
         self, committed: dict[TopicPartition, int], members: Iterable[MemberFacts]
     ) -> tuple[PartitionFacts, ...]:
         readers = {where: member for member in members for where in member.partitions}
-        wanted = sorted({*committed, *readers})
-        leaders = await self._partitions.known({each.topic for each in wanted})
-        led = [each for each in wanted if each in leaders and leaders[each].leader >= 0]
+        partitions = sorted({*committed, *readers})
+        leaders = await self._partitions.known({key.topic for key in partitions})
+        led = [key for key in partitions if key in leaders and leaders[key].leader >= 0]
         begins = await self._partitions.offsets(led, EARLIEST)
         ends = await self._partitions.offsets(led, LATEST)
         return tuple(
@@ -82,7 +82,7 @@ class Groups:
                 where in leaders,
                 readers.get(where),
             )
-            for where in wanted
+            for where in partitions
         )
 
 
@@ -99,4 +99,4 @@ def _member(kind: str, member: MemberDescription) -> MemberFacts:
 
 
 def _assigned(assignment: MemberAssignment) -> tuple[TopicPartition, ...]:
-    return tuple(TopicPartition(each.topic, each.partition) for each in assignment.topic_partitions)
+    return tuple(TopicPartition(partition.topic, partition.partition) for partition in assignment.topic_partitions)

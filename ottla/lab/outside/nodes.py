@@ -40,8 +40,8 @@ class OutsideNodes(Nodes):
 
     async def state(self) -> ClusterState:
         """Return the state from the brokers' metadata. Apache Kafka reports a random broker as the controller."""
-        found = await self._client.refresh_metadata()
-        return ClusterState(found.controller_id, partition_states(found))
+        metadata = await self._client.refresh_metadata()
+        return ClusterState(metadata.controller_id, partition_states(metadata))
 
     async def perform(self, action: Action, node: int) -> None:
         """Refuse every action."""

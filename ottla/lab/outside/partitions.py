@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 
 async def completed(call: "Future[T]", subject: str) -> T:
-    """Return the result of an AdminClient's call. Raises BrokerError, NoBrokerError. subject: for the message."""
+    """Return the result of an AdminClient's call. Raises BrokerError or NoBrokerError, which name the subject."""
     try:
         return await asyncio.wrap_future(call)
     except KafkaException as error:
@@ -69,10 +69,10 @@ class Partitions:
     def __init__(
         self, client: KafkaClient, admin: AdminClient, settings: Mapping[str, str | int | float | bool]
     ) -> None:
-        """settings: of every client, such as the bootstrap addresses."""
         self._client = client
         self._admin = admin
         self._settings = settings
+        """The settings that all librdkafka clients share, such as the bootstrap addresses."""
         self._producer = Producer({**settings, **PRODUCER})
         self._rng = random.Random()
 
@@ -84,25 +84,27 @@ class Partitions:
     async def of(self, topics: Sequence[str]) -> dict[TopicPartition, PartitionInfo]:
         """Return the partitions of topics. All of the topics must exist."""
 
-        async def ask() -> dict[TopicPartition, PartitionInfo]:
-            found = await self._client.refresh_metadata(topics)
-            for topic in found.topics:
+        async def attempt() -> dict[TopicPartition, PartitionInfo]:
+            metadata = await self._client.refresh_metadata(topics)
+            for topic in metadata.topics:
                 raise_for_code(topic.error_code, None, f"topic {topic.name}")
-            return partition_states(found)
+            return partition_states(metadata)
 
-        return await retry_while_unavailable(ask)
+        return await retry_while_unavailable(attempt)
 
     async def known(self, topics: Collection[str]) -> dict[TopicPartition, PartitionInfo]:
         """Return the partitions of those topics that exist."""
         return partition_states(await self._client.refresh_metadata(sorted(topics)))
 
-    async def offsets(self, wanted: Iterable[TopicPartition], which: OffsetSpec) -> dict[TopicPartition, int]:
+    async def offsets(self, partitions: Iterable[TopicPartition], spec: OffsetSpec) -> dict[TopicPartition, int]:
         """Return the earliest or latest offsets of partitions."""
-        asked = {confluent_kafka.TopicPartition(*each): which for each in wanted}
-        calls = self._admin.list_offsets(asked) if asked else {}
+        specs = {confluent_kafka.TopicPartition(*partition): spec for partition in partitions}
+        calls = self._admin.list_offsets(specs) if specs else {}
         return {
-            TopicPartition(each.topic, each.partition): (await completed(call, f"{each.topic}-{each.partition}")).offset
-            for each, call in calls.items()
+            TopicPartition(partition.topic, partition.partition): (
+                await completed(call, f"{partition.topic}-{partition.partition}")
+            ).offset
+            for partition, call in calls.items()
         }
 
     async def send(self, records: Iterable[JsonRecord]) -> None:
@@ -110,78 +112,82 @@ class Partitions:
 
         Records without a key go to one random partition of their topic.
         """
-        given = list(records)
-        partitions = await self.of(sorted({each.topic for each in given}))
-        counts = Counter(each.topic for each in partitions)
+        batch = list(records)
+        partitions = await self.of(sorted({partition.topic for partition in batch}))
+        counts = Counter(record.topic for record in partitions)
         keyless = {topic: self._rng.randrange(count) for topic, count in counts.items()}
         reports: list[ClientError | None] = []
 
         def report(error: KafkaError | None, record: Any) -> None:
             reports.append(None if error is None else refusal(error, f"{record.topic()}-{record.partition()}"))
 
-        for each in given:
-            number = each.partition
+        for partition in batch:
+            number = partition.partition
             if number is None:
-                number = keyless[each.topic] if each.key is None else partition_for_key(each.key, counts[each.topic])
-            if (each.topic, number) not in partitions:
-                raise NoPartitionError(f"there is no partition {number} of topic {each.topic!r}")
+                number = (
+                    keyless[partition.topic]
+                    if partition.key is None
+                    else partition_for_key(partition.key, counts[partition.topic])
+                )
+            if (partition.topic, number) not in partitions:
+                raise NoPartitionError(f"there is no partition {number} of topic {partition.topic!r}")
             self._producer.produce(
-                each.topic,
-                each.value,
-                each.key,
+                partition.topic,
+                partition.value,
+                partition.key,
                 number,
                 on_delivery=report,
-                timestamp=each.timestamp_ms or 0,
-                headers=list(each.headers),
+                timestamp=partition.timestamp_ms or 0,
+                headers=list(partition.headers),
             )
-        while len(reports) < len(given):
+        while len(reports) < len(batch):
             await asyncio.to_thread(self._producer.poll, POLL_S)
-        for error in filter(None, reports):
-            raise error
+        if failure := next(filter(None, reports), None):
+            raise failure
 
     async def read(self, topic: str, count: int | None, timeout_s: float) -> list[ConsumerRecord]:
         """Return records as TopicClient.read does."""
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + timeout_s
         partitions = await self.of([topic])
-        wanted = [confluent_kafka.TopicPartition(*each, OFFSET_BEGINNING) for each in partitions]
-        found: list[ConsumerRecord] = []
+        assignment = [confluent_kafka.TopicPartition(*partition, OFFSET_BEGINNING) for partition in partitions]
+        records: list[ConsumerRecord] = []
         consumer = Consumer({**self._settings, **CONSUMER})
         try:
-            for partition in wanted:
+            for partition in assignment:
                 await _find_leader(consumer, partition)
             latest = await retry_while_unavailable(lambda: self.offsets(partitions, LATEST))
             ends = {where.partition: end for where, end in latest.items()}
-            left = {partition for partition, end in ends.items() if end}
-            consumer.assign(wanted)
-            while left if count is None else len(found) < count:
+            unfinished = {partition for partition, end in ends.items() if end}
+            consumer.assign(assignment)
+            while unfinished if count is None else len(records) < count:
                 if loop.time() > deadline_s:
-                    raise too_few(topic, count, found, timeout_s)
+                    raise too_few(topic, count, records, timeout_s)
                 messages: list[Any] = await asyncio.to_thread(consumer.consume, MAX_POLL_RECORDS, POLL_S)
                 for message in messages:
                     error = message.error()
                     if error is None:
-                        found.append(_record(message))
+                        records.append(_record(message))
                     elif error.code() > 0:
                         raise refusal(error, topic)
                     # If the last offset is that of a transaction marker, only the end-of-partition event has it.
                     if message.offset() + (error is None) >= ends[message.partition()]:
-                        left.discard(message.partition())
+                        unfinished.discard(message.partition())
         finally:
             await asyncio.to_thread(consumer.close)
-        return found[:count]
+        return records[:count]
 
 
 async def _find_leader(consumer: Consumer, where: confluent_kafka.TopicPartition) -> None:
     """Make the consumer find a partition's leader. Without that, `assign` would take half a second."""
 
-    async def ask() -> None:
+    async def attempt() -> None:
         try:
             await asyncio.to_thread(consumer.get_watermark_offsets, where, REQUEST_TIMEOUT_S)
         except KafkaException as error:
             raise refusal(error.args[0], f"{where.topic}-{where.partition}") from None
 
-    await retry_while_unavailable(ask)
+    await retry_while_unavailable(attempt)
 
 
 def _record(message: Any) -> ConsumerRecord:

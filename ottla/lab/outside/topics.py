@@ -23,7 +23,7 @@ from ottla.lab.outside.partitions import Partitions, completed, refusal
 from ottla.lab.topics import DIAGNOSIS_S
 from ottla.lab.waiting import ConditionWait
 
-CHANGE_S = 10.0
+PROPAGATION_TIMEOUT_S = 10.0
 
 
 class OutsideTopics:
@@ -41,15 +41,15 @@ class OutsideTopics:
         self._admin = AdminClient(settings)
         self._partitions = Partitions(client, self._admin, settings)
         self._groups = Groups(self._admin, self._partitions)
-        self._made: set[str] = set()
+        self._created: set[str] = set()
 
     async def close(self) -> None:
         """Delete the topics that were created here."""
         # If the cluster has been stopped meanwhile, there is nothing left to delete.
         with suppress(NoBrokerError):
-            if self._made:
+            if self._created:
                 await self._client.refresh_metadata([])
-                await asyncio.to_thread(wait, self._admin.delete_topics(sorted(self._made)).values())
+                await asyncio.to_thread(wait, self._admin.delete_topics(sorted(self._created)).values())
         self._client.close()
         await self._partitions.close()
         await asyncio.to_thread(self._admin.__exit__, None, None, None)
@@ -58,8 +58,8 @@ class OutsideTopics:
         """Create a topic, and wait until every broker knows it and its leaders."""
         topic = NewTopic(name, partitions, replicas, config=dict(configs))
         await retry_while_unavailable(lambda: completed(self._admin.create_topics([topic])[name], f"topic {name}"))
-        self._made.add(name)
-        waiting = ConditionWait(f"every broker knows topic {name}", CHANGE_S)
+        self._created.add(name)
+        waiting = ConditionWait(f"every broker knows topic {name}", PROPAGATION_TIMEOUT_S)
         while not waiting.over:
             waiting.record_obstacle(await self._stale_broker(name))
             await asyncio.sleep(0 if waiting.over else waiting.pause_s)
@@ -68,7 +68,7 @@ class OutsideTopics:
         """Name a broker that does not know a topic or its leaders yet, and would refuse requests for it."""
         for broker in (await self._client.refresh_metadata([])).brokers:
             known = partition_states(await self._client.metadata(broker.node_id, [topic]))
-            if not known or any(each.leader < 0 for each in known.values()):
+            if not known or any(state.leader < 0 for state in known.values()):
                 return f"broker {broker.node_id} does not"
         return ""
 
@@ -91,8 +91,8 @@ class OutsideTopics:
     ) -> dict[str, list[str]]:
         """Describe the named groups only."""
         async with asyncio.timeout(DIAGNOSIS_S):
-            facts = [await self.group(each) for each in sorted(named)]
-        return {each.group_id: diagnose(each) for each in facts if each is not None}
+            facts = [await self.group(group_id) for group_id in sorted(named)]
+        return {group_id.group_id: diagnose(group_id) for group_id in facts if group_id is not None}
 
     async def move_leader(self, where: TopicPartition, node: int, replicas: Collection[int]) -> None:
         """Make a replica the preferred leader and elect it."""

@@ -5,7 +5,7 @@ import random
 import pytest
 
 from ottla.errors import ErrorCode
-from ottla.lab.interception import LEFT_ALONE
+from ottla.lab.interception import NOT_INTERCEPTABLE
 from ottla.lab.refusals import refusal, request_of, without_topics
 from ottla.wire.api_keys import ApiKey
 from ottla.wire.codec import decode, encode
@@ -18,7 +18,7 @@ from tests.ottla.wire.samples import sample
 from tests.support.error_codes import codes
 
 CODE = ErrorCode.COORDINATOR_NOT_AVAILABLE
-REFUSED = [each for each in ApiKey if each not in (*LEFT_ALONE, ApiKey.METADATA)]
+REFUSED = [each for each in ApiKey if each not in (*NOT_INTERCEPTABLE, ApiKey.METADATA)]
 
 
 def sent(answer: Response, version: int) -> Response:
