@@ -35,8 +35,8 @@ from ottla.kraft.metadata.acls import CLUSTER_NAME
 from ottla.kraft.metadata.errors import ResourceNotFoundError
 from ottla.kraft.metadata_cache import Metadata
 
-STATE_S = 0.3
-COMMAND_S = 5.0
+STATE_TIMEOUT_S = 0.3
+COMMAND_TIMEOUT_S = 5.0
 
 
 class LabNodeView(Struct, frozen=True, kw_only=True):
@@ -75,7 +75,7 @@ class LabTicket(Struct, frozen=True):
 
 
 class LabParts(NamedTuple):
-    """The parts of a node that the lab uses. audit: None on a node without security settings."""
+    """The parts of a node that the lab uses."""
 
     faults: OwnFaults
     exchange: EventExchange
@@ -83,6 +83,7 @@ class LabParts(NamedTuple):
     clock: Clock
     authorizer: Authorizer
     audit: AuditLog | None
+    """None on a node without security settings."""
     worker: ConsoleWorker
 
 
@@ -98,7 +99,9 @@ class LabRoutes:
         """Show each node with its role, its partitions and its fault."""
         self._admit(caller, "DescribeQuorum")
         nodes = sorted(self._parts.metadata.image.brokers)
-        states = await asyncio.gather(*(self._peers.call_or_none(each, LabCommand(), STATE_S) for each in nodes))
+        states = await asyncio.gather(
+            *(self._peers.call_or_none(node_id, LabCommand(), STATE_TIMEOUT_S) for node_id in nodes)
+        )
         image = self._parts.metadata.image
         leads, replicas, in_sync = Counter[int](), Counter[int](), Counter[int]()
         async for _, _, partition in in_slices(image.partitions()):
@@ -170,8 +173,8 @@ class LabRoutes:
         samples = await self._parts.worker.relay(request)
         assert isinstance(samples, AsyncGenerator)
         async with aclosing(samples):
-            async for each in samples:
-                yield msgspec.json.decode(each, type=LoadSample)
+            async for sample in samples:
+                yield msgspec.json.decode(sample, type=LoadSample)
 
     def _admit(self, caller: Caller, request: str) -> None:
         self._parts.authorizer.authorize(caller, request, CLUSTER, CLUSTER_NAME)
@@ -189,12 +192,12 @@ class LabRoutes:
         if node_id not in self._parts.metadata.image.brokers:
             raise ResourceNotFoundError(f"there is no node {node_id}: `ottla cluster describe` lists the nodes")
         try:
-            return await self._peers.call(node_id, command, COMMAND_S)
+            return await self._peers.call(node_id, command, COMMAND_TIMEOUT_S)
         except PeerGoneError as error:
             raise PeerGoneError(f"node {node_id} does not answer ({error}): wait until it is back") from error
 
     def _unended_fault(self, node_id: int) -> tuple[str, int]:
         """Return the fault that explains why a node does not answer, and its end."""
         events = self._parts.exchange.buffer.events_by_time(["lab_fault", "unfenced"])
-        last = next((each for each in reversed(events) if each.broker == node_id), None)
+        last = next((event for event in reversed(events) if event.broker == node_id), None)
         return (last.cause, last.until_ms) if last and last.cause in ("kill", "pause") else ("", 0)

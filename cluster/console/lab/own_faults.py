@@ -19,9 +19,9 @@ if TYPE_CHECKING:
 log = get_logger("lab")
 
 SLOW_DELAY_S = 0.1
-REPLY_S = 0.1
+REPLY_DELAY_S = 0.1
 """The time that a process leaves for its reply before it kills or pauses itself."""
-PLAN_MS = 60_000
+PLAN_LIFETIME_MS = 60_000
 
 FaultName = Literal["kill", "pause", "isolate", "slow"]
 LoadRate = Annotated[int, Meta(ge=1, le=5000)]
@@ -43,11 +43,12 @@ class LabPlan(Struct, frozen=True):
 
 
 class LabCommand(Struct, frozen=True):
-    """A request to a node. Without a field, it only asks for the state. ticket: takes the plan that has it."""
+    """A request to a node. Without a field, it only asks for the state."""
 
     fault: LabFault | None = None
     heals: bool = False
     ticket: str = ""
+    """Takes the plan that has this ticket."""
 
 
 class OwnLabState(Struct, frozen=True):
@@ -81,17 +82,18 @@ class OwnFaults:
     def __init__(
         self, rpc: PeerRpc, driver: RaftDriver, clock: Clock, links: "Links | None", process: LabProcess | None
     ) -> None:
-        """links: None without `lab.enable`. process: None if the node is part of another program."""
         self.peers = rpc.register(ASK_LAB, self)
         self.node_id = rpc.node_id
         self.is_enabled = links is not None
         self._driver = driver
         self._clock = clock
         self._links = links
+        """None without `lab.enable`."""
         self._process = process
+        """None if the node is part of another program."""
         self._fault = ""
         self._until_ms = 0
-        self._ending: asyncio.TimerHandle | None = None
+        self._end_timer: asyncio.TimerHandle | None = None
         self._plan: tuple[str, int, LabPlan] | None = None
 
     async def handle_rpc(self, command: LabCommand) -> OwnLabState:
@@ -105,7 +107,7 @@ class OwnFaults:
 
     def keep_plan(self, plan: LabPlan) -> str:
         """Keep a plan for a minute, instead of an earlier one. Returns the ticket with which it can be taken once."""
-        self._plan = secrets.token_hex(16), self._clock.now_ms() + PLAN_MS, plan
+        self._plan = secrets.token_hex(16), self._clock.now_ms() + PLAN_LIFETIME_MS, plan
         return self._plan[0]
 
     def _take_plan(self, ticket: str) -> LabPlan | None:
@@ -119,28 +121,28 @@ class OwnFaults:
             return []
         return ["isolate", "slow"] if self._process is None else ["kill", "pause", "isolate", "slow"]
 
-    def _begin_fault(self, wanted: LabFault) -> None:
+    def _begin_fault(self, request: LabFault) -> None:
         if self._links is None:
             raise lab_disabled(self.node_id)
-        if wanted.fault not in self._possible_faults():
+        if request.fault not in self._possible_faults():
             raise PolicyViolationError(
-                f"node {self.node_id} runs inside another program, which the lab does not {wanted.fault}: isolate it"
+                f"node {self.node_id} runs inside another program, which the lab does not {request.fault}: isolate it"
             )
         if self._fault:
             raise InvalidRequestError(f"node {self.node_id} already has the fault {self._fault}: wait until it ends")
-        log.warning("the lab applies a fault to this node", fault=wanted.fault, seconds=wanted.duration_s)
+        log.warning("the lab applies a fault to this node", fault=request.fault, seconds=request.duration_s)
         loop = asyncio.get_running_loop()
-        self._fault, self._until_ms = wanted.fault, self._clock.wall_ms() + 1000 * wanted.duration_s
-        self._ending = loop.call_later(wanted.duration_s, self._end_fault)
-        if wanted.fault in ("isolate", "slow"):
-            self._impair_links(self._links, wanted.fault)
+        self._fault, self._until_ms = request.fault, self._clock.wall_ms() + 1000 * request.duration_s
+        self._end_timer = loop.call_later(request.duration_s, self._end_fault)
+        if request.fault in ("isolate", "slow"):
+            self._impair_links(self._links, request.fault)
         else:
             assert self._process is not None
-            action = self._process.kill_process if wanted.fault == "kill" else self._process.pause_process
-            loop.call_later(REPLY_S, action, wanted.duration_s)
+            action = self._process.kill_process if request.fault == "kill" else self._process.pause_process
+            loop.call_later(REPLY_DELAY_S, action, request.duration_s)
 
     def _impair_links(self, links: "Links", fault: FaultName) -> None:
-        for peer in {each.node_id for each in self._driver.node.membership.members} - {self.node_id}:
+        for peer in {member.node_id for member in self._driver.node.membership.members} - {self.node_id}:
             if fault == "isolate":
                 links.cut(self.node_id, peer)
                 links.cut(peer, self.node_id)
@@ -150,9 +152,9 @@ class OwnFaults:
 
     def _end_fault(self) -> None:
         assert self._links is not None
-        assert self._ending is not None
+        assert self._end_timer is not None
         log.info("the lab's fault has ended", fault=self._fault)
-        self._ending.cancel()
+        self._end_timer.cancel()
         self._links.heal_all()
         self._links.end_delays()
         self._fault, self._until_ms = "", 0

@@ -23,24 +23,26 @@ def address_of(broker: MetadataResponseBroker | FindCoordinatorResponse) -> str:
     return f"[{broker.host}]:{broker.port}" if ":" in broker.host else f"{broker.host}:{broker.port}"
 
 
-async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataResponseBroker]) -> str:
-    """Return the gRPC address of the connected node, or "" if it is not an Ottla node. brokers: as advertised by this
-    listener.
+async def grpc_address(connection: BrokerConnection, brokers: Sequence[MetadataResponseBroker]) -> str:
+    """Return the gRPC address of the connected node, or "" if it is not an Ottla node.
 
-    Raises WireError, IncompleteReadError, ConnectionError, and NoBrokerError if the client lacks the right.
+    `brokers` must come from a Metadata response of the same listener. Raises WireError, IncompleteReadError,
+    ConnectionError, and NoBrokerError if the client lacks the right.
     """
     resources = tuple(
-        DescribeConfigsResource(resource_type=BROKER, resource_name=str(each.node_id), configuration_keys=(GRPC, KAFKA))
-        for each in brokers
+        DescribeConfigsResource(
+            resource_type=BROKER, resource_name=str(broker.node_id), configuration_keys=(GRPC, KAFKA)
+        )
+        for broker in brokers
     )
     request = DescribeConfigsRequest(resources=resources)
-    answer = await listener.call(request, DescribeConfigsResponse, CONFIGS_VERSION)
-    addresses = {str(each.node_id): address_of(each) for each in brokers}
-    for result in answer.results:
-        values = {each.name: each.value or "" for each in result.configs}
+    response = await connection.call(request, DescribeConfigsResponse, CONFIGS_VERSION)
+    addresses = {str(broker.node_id): address_of(broker) for broker in brokers}
+    for result in response.results:
+        values = {config.name: config.value or "" for config in result.configs}
         if values.get(GRPC):
             return matching_grpc_address(addresses[result.resource_name], values.get(KAFKA, ""), values[GRPC])
-    if any(each.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for each in answer.results):
+    if any(result.error_code == ErrorCode.CLUSTER_AUTHORIZATION_FAILED for result in response.results):
         raise NoBrokerError(
             "finding the gRPC address through a Kafka listener needs the right DESCRIBE_CONFIGS on the cluster: give "
             "the address of a gRPC listener instead"
@@ -49,12 +51,13 @@ async def grpc_address(listener: BrokerConnection, brokers: Sequence[MetadataRes
 
 
 def matching_grpc_address(address: str, kafka: str, grpc: str) -> str:
-    """Return the gRPC listener whose name has the same ending as that of the Kafka listener, or the first: KAFKA_HOST
-    and GRPC_HOST serve the same clients. kafka, grpc: `NAME://host:port,...`.
+    """Return the gRPC listener whose name has the same ending as that of the Kafka listener, or else the first.
+
+    For example, KAFKA_HOST and GRPC_HOST serve the same clients. `kafka` and `grpc` are lists of `NAME://host:port`.
     """
-    listeners = {name: at for name, _, at in (each.partition("://") for each in grpc.split(","))}
-    for name, _, at in (each.partition("://") for each in kafka.split(",")):
-        wanted = "GRPC" + name.removeprefix("KAFKA")
-        if at == address and wanted in listeners:
-            return listeners[wanted]
+    listeners = {name: at for name, _, at in (listener.partition("://") for listener in grpc.split(","))}
+    for name, _, at in (listener.partition("://") for listener in kafka.split(",")):
+        grpc_name = "GRPC" + name.removeprefix("KAFKA")
+        if at == address and grpc_name in listeners:
+            return listeners[grpc_name]
     return next(iter(listeners.values()))

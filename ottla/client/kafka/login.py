@@ -82,10 +82,10 @@ async def _log_in(connection: BrokerConnection, address: str, credentials: Clien
 
     async def exchange(message: str) -> str:
         request = SaslAuthenticateRequest(auth_bytes=message.encode())
-        answer = await connection.call(request, SaslAuthenticateResponse, VERSION)
-        if answer.error_code:
-            raise AuthenticationError(address, answer.error_message or "no reason given")
-        return bytes(answer.auth_bytes).decode(errors="replace")
+        response = await connection.call(request, SaslAuthenticateResponse, VERSION)
+        if response.error_code:
+            raise AuthenticationError(address, response.error_message or "no reason given")
+        return bytes(response.auth_bytes).decode(errors="replace")
 
     if mechanism == "PLAIN":
         await exchange(f"\0{credentials.user}\0{credentials.password.reveal()}")
