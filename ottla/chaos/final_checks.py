@@ -36,7 +36,7 @@ class FinalChecks:
         self._recorder = recorder
 
     async def run(self, fault_count: int) -> None:
-        """Run the checks, unless the cluster has already failed. fault_count: how many faults were planned."""
+        """Run the checks, unless the cluster has already failed. Their fault is numbered after `fault_count` others."""
         if any(isinstance(event, ViolationObserved) for event in self._recorder.events):
             return
         try:

@@ -29,25 +29,21 @@ class HistoryEvent(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unkno
 
 
 class RunStarted(HistoryEvent, frozen=True, tag="run"):
-    """Describes the test. watches: the violations that it can observe. environment: the command, versions and host.
-
-    planned_faults: how many faults it injects if the cluster recovers from each at once.
-    """
+    """Describes the test."""
 
     scenario: ChaosScenario
     cluster: str
     nodes: tuple[int, ...]
     watches: tuple[str, ...] = ()
+    """The violations that the test can observe."""
     environment: dict[str, str] = {}
+    """The command, the versions and the host."""
     planned_faults: int = 0
+    """How many faults the test injects if the cluster recovers from each at once."""
 
 
 class ClientStarted(HistoryEvent, frozen=True, tag="client"):
-    """Declares what a client is promised. Clients without a declaration are idempotent, ordered and in no group.
-
-    bumps_epoch: after a delivery timeout, the producer sends all other unacknowledged records again with a new producer
-    epoch. No broker can detect these duplicates (librdkafka's issue 4953).
-    """
+    """Declares what a client is promised. Clients without a declaration are idempotent, ordered and in no group."""
 
     client: str
     reads: bool = False
@@ -55,6 +51,9 @@ class ClientStarted(HistoryEvent, frozen=True, tag="client"):
     idempotent: bool = True
     ordered: bool = True
     bumps_epoch: bool = False
+    """After a delivery timeout, the producer sends all other unacknowledged records again with a new producer epoch. No
+    broker can detect these duplicates (librdkafka's issue 4953).
+    """
 
 
 class ClientsReady(HistoryEvent, frozen=True, tag="ready"):
@@ -62,7 +61,7 @@ class ClientsReady(HistoryEvent, frozen=True, tag="ready"):
 
 
 class SendOp(HistoryEvent, frozen=True, tag="send"):
-    """A producer sent a record. Its value is unique in the history. offset: -1 if unknown."""
+    """A producer sent a record. Its value is unique in the history."""
 
     start: Time
     client: str
@@ -70,6 +69,7 @@ class SendOp(HistoryEvent, frozen=True, tag="send"):
     value: str
     status: OpStatus
     offset: int = -1
+    """It is -1 if the client has not learned it."""
     error: str = ""
 
 
@@ -118,7 +118,7 @@ class AppRecordSent(HistoryEvent, frozen=True, tag="app-send"):
 
 
 class HandlerOp(HistoryEvent, frozen=True, tag="handler"):
-    """A handler was called with a record. "info": it was part of a batch that partly failed."""
+    """A handler was called with a record. The status is "info" if its batch partly failed."""
 
     start: Time
     number: int
@@ -133,27 +133,29 @@ class AppFinished(HistoryEvent, frozen=True, tag="app-finished"):
 
 
 class TransactionWrite(NamedTuple):
-    """A record of a transaction. Its value is unique. key: only in a compacted topic. offset: -1 if unknown."""
+    """A record of a transaction. Its value is unique."""
 
     topic: str
     partition: int
     value: str
     key: str = ""
+    """Only the records of a compacted topic have one."""
     offset: int = -1
+    """It is -1 if the client has not learned it."""
 
 
 class TransactionOp(HistoryEvent, frozen=True, tag="transaction"):
-    """A transaction has ended for its client. "ok": the commit was acknowledged. "fail": it cannot have committed.
-
-    client: stands for one transactional id if it is `ordered`. reads: the values whose offsets are committed.
-    """
+    """A transaction has ended for its client."""
 
     start: Time
     client: str
+    """Stands for one transactional id if the client is `ordered`."""
     ending: Ending
     status: OpStatus
+    """"ok" means that the commit was acknowledged, and "fail" that the transaction cannot have committed."""
     writes: tuple[TransactionWrite, ...]
     reads: tuple[str, ...] = ()
+    """The values whose offsets the transaction commits."""
     error: str = ""
 
     def __str__(self) -> str:
@@ -191,13 +193,14 @@ class FinalRead(HistoryEvent, frozen=True, tag="final-read"):
 
 
 class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
-    """A fault lasted from `start` to `time`. evidence: its observed effect, empty if it had none."""
+    """A fault lasted from `start` to `time`."""
 
     start: Time
     kind: str
     role: str
     nodes: tuple[int, ...]
     evidence: str = ""
+    """The observed effect; empty if there was none."""
     lasting: bool = False
     """The service must become normal again while the fault lasts."""
 
@@ -208,10 +211,11 @@ class FaultInjected(HistoryEvent, frozen=True, tag="fault"):
 
 
 class PartitionObserved(HistoryEvent, frozen=True, tag="partition"):
-    """The metadata of a partition has changed. leader: -1 for none."""
+    """The metadata of a partition has changed."""
 
     partition: int
     leader: int
+    """It is -1 while there is no leader."""
     epoch: int
     isr: tuple[int, ...]
     replicas: tuple[int, ...]
@@ -225,10 +229,12 @@ class ControllerObserved(HistoryEvent, frozen=True, tag="controller"):
 
 
 class HostObserved(HistoryEvent, frozen=True, tag="host"):
-    """Measures the host. stall: seconds by which the test's own timer was late. load: the load average per core."""
+    """Measures how busy the host is."""
 
     stall: Time
+    """The seconds by which the test's own timer was late."""
     load: float
+    """The load average per core."""
 
 
 class ViolationObserved(HistoryEvent, frozen=True, tag="violation"):
@@ -267,16 +273,16 @@ class History:
     """The events of a finished test, ordered by time."""
 
     def __init__(self, events: Iterable[HistoryEvent]) -> None:
-        self.events = sorted(events, key=lambda each: each.time)
+        self.events = sorted(events, key=lambda event: event.time)
         self._by_type: dict[type[HistoryEvent], list[HistoryEvent]] = {}
         for event in self.events:
             self._by_type.setdefault(type(event), []).append(event)
-        self.faults = sorted(self.of_type(FaultInjected), key=lambda each: each.start)
+        self.faults = sorted(self.of_type(FaultInjected), key=lambda fault: fault.start)
         """Ordered by their starts."""
-        self.ready_at = max((each.time for each in self.of_type(ClientsReady)), default=0.0)
+        self.ready_at = max((ready.time for ready in self.of_type(ClientsReady)), default=0.0)
         self.end = self.events[-1].time if self.events else 0.0
         self.run = next(iter(self.of_type(RunStarted)), RunStarted(0, ChaosScenario("history"), "a cluster", ()))
-        self._clients = {each.client: each for each in self.of_type(ClientStarted)}
+        self._clients = {client.client: client for client in self.of_type(ClientStarted)}
 
     def of_type(self, kind: type[E]) -> Sequence[E]:
         """Return all events of one type."""
@@ -285,7 +291,7 @@ class History:
     @cached_property
     def final_values(self) -> set[str]:
         """The values that the final read has found in the log."""
-        finals = {each.client for each in self.of_type(FinalRead)}
+        finals = {final.client for final in self.of_type(FinalRead)}
         return {value for poll in self.of_type(PollOp) if poll.client in finals for _, _, value in poll.records}
 
     def client(self, name: str) -> ClientStarted:

@@ -15,7 +15,7 @@ TICK_S = 0.05
 def describe_host(*packages: str) -> dict[str, str]:
     """Return the machine and the versions of Python, Ottla and other packages."""
     return {
-        "versions": ", ".join(f"{each} {version(each)}" for each in ("ottla", "grpcio", *packages)),
+        "versions": ", ".join(f"{package} {version(package)}" for package in ("ottla", "grpcio", *packages)),
         "host": f"Python {platform.python_version()}, {platform.system()} {platform.machine()}, {os.cpu_count()} cores",
     }
 

@@ -21,10 +21,10 @@ class ClusterObserver:
     """Records changes of the metadata, finds the node that has a role, and waits for recovery."""
 
     def __init__(self, target: ChaosTarget, topic: str, group: str, recorder: HistoryRecorder) -> None:
-        """group: the one whose coordinator is the role "coordinator"."""
         self._target = target
         self.topic = topic
         self._group = group
+        """The group whose coordinator has the role "coordinator"."""
         self._recorder = recorder
         self.layouts: dict[int, PartitionLayout] = {}
         self._controller = self._term = -1
@@ -77,18 +77,18 @@ class ClusterObserver:
 
     def _source(self) -> int:
         """Return the node to ask. It stays the same while it has no fault, so that the metadata does not go back."""
-        self._sources = sorted(self._sources or self._target.ids, key=lambda each: each in self.faulty)
+        self._sources = sorted(self._sources or self._target.ids, key=lambda node: node in self.faulty)
         return self._sources[0]
 
     async def _follow_partitions(self) -> None:
         while True:
             source = self._source()
             try:
-                found = await self._target.admin.layouts(source, self.topic)
+                layouts = await self._target.admin.layouts(source, self.topic)
             except ClientError:
-                found = {}
+                layouts = {}
                 self._sources.sort(key=source.__eq__)
-            for partition, layout in sorted(found.items()):
+            for partition, layout in sorted(layouts.items()):
                 known = self.layouts.get(partition)
                 if known is None or (layout != known and layout.epoch >= known.epoch):
                     self.layouts[partition] = layout
@@ -124,12 +124,12 @@ class ClusterObserver:
                 except ClientError:
                     return ()
             case "non-leader":
-                leaders = {self._controller, *(each.leader for each in self.layouts.values())}
-                candidates = tuple(each for each in candidates if each not in leaders)
+                leaders = {self._controller, *(layout.leader for layout in self.layouts.values())}
+                candidates = tuple(node for node in candidates if node not in leaders)
             case "leader" | "follower":
                 layout = self.layouts[int(number)]
-                candidates = tuple(each for each in layout.replicas if (each == layout.leader) == (name == "leader"))
-        candidates = tuple(each for each in candidates if each in self._target.ids)
+                candidates = tuple(node for node in layout.replicas if (node == layout.leader) == (name == "leader"))
+        candidates = tuple(node for node in candidates if node in self._target.ids)
         return (rng.choice(candidates),) if candidates else ()
 
     async def role_to_replace(self, node: int) -> str:
@@ -168,16 +168,16 @@ class ClusterObserver:
                 return f"node {node} has not joined the cluster"
             for topic in (self.topic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, *others):
                 try:
-                    found = await self._target.admin.layouts(node, topic)
+                    layouts = await self._target.admin.layouts(node, topic)
                 except ClientError as error:
                     return str(error)
-                if topic == self.topic and self.expects_topic and not (found and self.layouts):
+                if topic == self.topic and self.expects_topic and not (layouts and self.layouts):
                     return f"node {node} does not know the topic {topic}"
-                for partition, layout in found.items():
+                for partition, layout in layouts.items():
                     if layout.leader < 0:
                         return f"{topic}-{partition} has no leader"
-                    if late := set(layout.replicas) - set(layout.isr):
-                        return f"node {min(late)} is not in sync with {topic}-{partition}"
+                    if out_of_sync := set(layout.replicas) - set(layout.isr):
+                        return f"node {min(out_of_sync)} is not in sync with {topic}-{partition}"
         return await self._problem_of_other_users()
 
     async def _problem_of_other_users(self) -> str:
@@ -185,10 +185,10 @@ class ClusterObserver:
         if not isinstance(self._target, SharedTarget):
             return ""
         try:
-            found = await self._target.under_replicated_partitions()
+            under_replicated = await self._target.under_replicated_partitions()
         except ClientError as error:
             return str(error)
         if self._under_replicated_before is None:
-            self._under_replicated_before = found
-        late = found - self._under_replicated_before
-        return f"{min(late)} is under-replicated" if late else ""
+            self._under_replicated_before = under_replicated
+        new = under_replicated - self._under_replicated_before
+        return f"{min(new)} is under-replicated" if new else ""

@@ -28,17 +28,17 @@ from ottla.errors import ErrorCode, OttlaError
 from ottla.retries import topic_names
 
 START_TIMEOUT_S = 90.0
-PATIENCE_S = 10.0
+REPORT_OBSTACLE_AFTER_S = 10.0
 """After this time, the user learns why the test has not begun."""
 REPLICAS = 3
-ABSENT = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
+NOT_FOUND_CODES = (ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, ErrorCode.GROUP_ID_NOT_FOUND)
 
 
 class ChaosRun:
     """Runs a scenario on a real or simulated cluster. `recorder` has the history."""
 
     def __init__(self, scenario: ChaosScenario, target: ChaosTarget, topic: str) -> None:
-        """topic: a name that is not in use; it also starts the names of the groups. Raises ChaosError."""
+        """Plan the test. `topic` must not be in use, and also begins the names of the groups. Raises ChaosError."""
         self.scenario = scenario = with_client_timeouts(scenario)
         assert scenario.seed is not None
         self._target = target
@@ -80,10 +80,17 @@ class ChaosRun:
                 self.scenario = with_downtime_limits(self.scenario, is_ottla=target.is_ottla)
                 watches = tuple(self._watches())
                 planned = count_in_time(self._plan, self.scenario)
-                recorder.record(
-                    RunStarted(0, self.scenario, target.description, target.ids, watches, {**environment}, planned)
+                started = RunStarted(
+                    time=0,
+                    scenario=self.scenario,
+                    cluster=target.description,
+                    nodes=target.ids,
+                    watches=watches,
+                    environment={**environment},
+                    planned_faults=planned,
                 )
-            # In a task of its own, because a failed TaskGroup may leave a cancellation request on its task.
+                recorder.record(started)
+            # A task of its own, awaited here: a failed TaskGroup may leave a cancellation request on its task.
             await asyncio.get_running_loop().create_task(self._run_phases())
         except* OttlaError as errors:
             recorder.record(RunAborted(recorder.now(), str(errors.exceptions[0])))
@@ -157,7 +164,7 @@ class ChaosRun:
             disturbing.cancel()
 
     def _retry_logs(self) -> list[str]:
-        return [topic_names.retry_log(each, self._topic) for each in sorted(self.clients.groups)]
+        return [topic_names.retry_log(group, self._topic) for group in sorted(self.clients.groups)]
 
     async def _create_topic(self) -> None:
         await self._require_health()
@@ -177,7 +184,7 @@ class ChaosRun:
 
     async def _require_health(self) -> None:
         deadline = self.recorder.now() + START_TIMEOUT_S
-        while problem := await self.observer.wait_until_healthy(PATIENCE_S):
+        while problem := await self.observer.wait_until_healthy(REPORT_OBSTACLE_AFTER_S):
             has_crashed = any(isinstance(event, ViolationObserved) for event in self.recorder.events)
             if has_crashed or self.recorder.now() > deadline:
                 raise ChaosError(f"the cluster is not healthy before any fault: {problem}")
@@ -195,5 +202,5 @@ class ChaosRun:
                 try:
                     await delete(name)
                 except ClientError as error:
-                    if error.code not in ABSENT:
+                    if error.code not in NOT_FOUND_CODES:
                         self.leftovers.append(f"{name} was not deleted: {error}")

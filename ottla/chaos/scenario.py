@@ -35,33 +35,35 @@ class _Section(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Workload(_Section, frozen=True):
-    """The clients. All use one new topic.
-
-    rate: records per second of each producer. consumers: read all partitions, without a group. groups: the members of
-    each. rejoin_every: seconds after which the last member of each group is replaced, which causes a rebalance.
-    offset_clients, kafka_offset_clients: commit and fetch the same offset concurrently, for the linearizability
-    checker. metadata_clients: change and describe settings of the topic, for the same checker. swarm: each seed runs
-    only some of the clients. timestamp_age: the timestamps of the records are so many seconds old, except those of
-    `publish`.
-    producer_config, consumer_config: settings of librdkafka's clients; the simulator ignores them.
-    """
+    """The clients. All use one new topic."""
 
     partitions: Annotated[int, Meta(ge=1, le=100)] = 3
     rate: Annotated[float, Meta(ge=0.05, le=5000)] = 120
+    """Records per second of each producer."""
     producers: Annotated[tuple[ProducerKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
     consumers: Annotated[tuple[ConsumerKind, ...], Meta(max_length=20)] = ("grpc", "kafka")
+    """These read all partitions, without a group."""
     groups: Annotated[
         tuple[Annotated[tuple[MemberKind, ...], Meta(min_length=1, max_length=10)], ...], Meta(max_length=10)
     ] = (("grpc", "kafka"),)
+    """The members of each group."""
     rejoin_every: Annotated[float, Meta(ge=1)] | None = None
+    """Seconds after which the last member of each group is replaced, which causes a rebalance."""
     offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
+    """These commit and fetch the same offset concurrently, for the linearizability checker."""
     kafka_offset_clients: Annotated[int, Meta(ge=0, le=5)] = 0
+    """The same over the Kafka protocol."""
     metadata_clients: Annotated[int, Meta(ge=0, le=2)] = 0
+    """These change and describe settings of the topic, for the linearizability checker."""
     topic_config: dict[str, str] = {}
     producer_config: dict[str, str] = {}
+    """Settings of librdkafka's producers. The simulator ignores them."""
     consumer_config: dict[str, str] = {}
+    """Settings of librdkafka's consumers. The simulator ignores them."""
     swarm: bool = False
+    """Each seed runs only some of the clients."""
     timestamp_age: Annotated[float, Meta(gt=0, le=10**9)] | None = None
+    """The timestamps of the records are so many seconds old, except those of `publish`."""
 
     def for_seed(self, seed: int) -> "Workload":
         """Return the clients of a seed. With `swarm`, these are one producer and one other choice from the lists.
@@ -76,50 +78,50 @@ class Workload(_Section, frozen=True):
         alone = replace(registers, offset_clients=0, kafka_offset_clients=0, metadata_clients=0)
         return rng.choice(
             [
-                *(replace(alone, consumers=(each,)) for each in self.consumers),
-                *(replace(alone, groups=(each,)) for each in self.groups),
+                *(replace(alone, consumers=(consumer,)) for consumer in self.consumers),
+                *(replace(alone, groups=(group,)) for group in self.groups),
                 registers,
             ]
         )
 
 
 class AppWorkload(_Section, frozen=True):
-    """An `ottla.App` whose handlers run under the faults.
-
-    file: the Python file with the app; by default, one whose handler fails for some records. topics: are created; the
-    first gets the records. value: of each record; $n stands for its number and $key for its key. redeliver: the share
-    of successful first attempts that are repeated, as after a crash. ordered: whether the app promises the order of
-    each key. dead_letters: their topic, if it is not the group's.
-    """
+    """An `ottla.App` whose handlers run under the faults."""
 
     file: str = ""
+    """The Python file with the app. The default app has a handler that fails for some records."""
     topics: Annotated[tuple[str, ...], Meta(min_length=1, max_length=20)] = ("orders",)
+    """The test creates them, and sends its records to the first."""
     value: str = "$n"
+    """The value of each record; $n stands for its number and $key for its key."""
     keys: Annotated[int, Meta(ge=1, le=10_000)] = 10
     rate: Annotated[float, Meta(ge=1, le=1000)] = 5
     restart_every: Annotated[float, Meta(ge=1)] | None = None
     redeliver: Annotated[float, Meta(ge=0, le=0.5)] = 0.05
+    """The share of successful first attempts that are repeated, as after a crash."""
     ordered: bool = True
+    """Whether the app promises the order of each key."""
     dead_letters: str = ""
+    """The topic of the dead letters, if it is not the group's."""
 
 
 class TransactionWorkload(_Section, frozen=True):
-    """Processors that read each other's records and write new ones in transactions, on three new topics.
-
-    readers: read these topics with read_committed. rate: the most transactions per second of each processor, on
-    average. endings: the weight of each. late_requests: the share of the requests for transactions that the simulator
-    delivers late or again. topic_config: of all three topics.
-    """
+    """Processors that read each other's records and write new ones in transactions, on three new topics."""
 
     processors: Annotated[tuple[ProcessorKind, ...], Meta(min_length=1, max_length=20)] = ("grpc", "kafka")
     readers: Annotated[tuple[ConsumerKind, ...], Meta(min_length=1, max_length=5)] = ("grpc", "kafka")
+    """These read the three topics with read_committed."""
     rate: Annotated[float, Meta(ge=0.05, le=100)] = 5
+    """The most transactions per second of each processor, on average."""
     timeout_seconds: Annotated[float, Meta(ge=1, le=900)] = 5
     endings: Annotated[dict[Ending, Annotated[int, Meta(ge=1, le=10**6)]], Meta(min_length=1)] = msgspec.field(
         default_factory=lambda: {"commit": 75, "abort": 15, "timeout": 1, "zombie": 4, "kill": 4, "abandon": 1}
     )
+    """The weight of each ending."""
     late_requests: Annotated[float, Meta(ge=0, le=0.5)] = 0.0
+    """The share of the requests for transactions that the simulator delivers late or again."""
     topic_config: dict[str, str] = {}
+    """Settings of all three topics."""
 
 
 class StorageWorkload(_Section, frozen=True):
@@ -167,20 +169,20 @@ class Feature(_Section, frozen=True):
 
 
 class FaultRule(_Section, frozen=True):
-    """Faults to inject: each kind on each role.
-
-    seconds: how long a fault lasts. at: inject it once, so many seconds after the start, instead of repeatedly. seed:
-    decides what the role leaves open, and the strength; by default it is drawn from the scenario's seed. amount: the
-    strength of a fault that has one, in the unit of its evidence. files: the pattern of the files that may be damaged.
-    """
+    """Faults to inject: each kind on each role."""
 
     kinds: Annotated[tuple[str, ...], Meta(min_length=1)]
     roles: Annotated[tuple[NodeRole, ...], Meta(min_length=1)] = ("any",)
     seconds: Seconds = 2.0
+    """How long a fault lasts."""
     at: Annotated[float, Meta(ge=0, le=86_400)] | None = None
+    """Inject the fault once, so many seconds after the start, instead of repeatedly."""
     seed: int | None = None
+    """Decides what the role leaves open, and the strength. By default it is drawn from the scenario's seed."""
     amount: Annotated[float, Meta(ge=-(10**9), le=10**9)] | None = None
+    """The strength of a fault that has one, in the unit of its evidence."""
     files: Annotated[str, Meta(min_length=1, max_length=200)] | None = None
+    """The pattern of the files that may be damaged."""
     damage: ReplicaDamage | None = None
     """What a fault does to a replica; by default the seed decides."""
     once: bool = False
@@ -197,47 +199,47 @@ class FaultRule(_Section, frozen=True):
             raise ValueError(f"a lasting fault needs a role of one node, and seconds = {LASTING_MIN_S:g} or more")
         if self.amount is None:
             return
-        has_sign = all(each.startswith("clock-") for each in self.kinds)
+        has_sign = all(kind.startswith("clock-") for kind in self.kinds)
         if (abs(self.amount) if has_sign else self.amount) < AMOUNT_MIN:
             raise ValueError(f"amount = {self.amount:g} is below {AMOUNT_MIN:g}; only clock faults may be negative")
 
 
 class Guarantees(_Section, frozen=True):
-    """Limits of time. The checkers for lost, duplicated and reordered records always apply.
-
-    recovery_seconds: for the cluster and every client, after a fault has ended. downtime_seconds: the longest time in
-    which a producer gets no acknowledgement from a partition. read_downtime_seconds: the same for a consumer or a
-    group that waits for a record. availability: the share of time without downtime.
-    acks_per_second: of all producers together, outside failovers. stable_leaders: no leader may change.
-    """
+    """Limits of time. The checkers for lost, duplicated and reordered records always apply."""
 
     recovery_seconds: Seconds = 60.0
+    """How soon the cluster and every client must work again after a fault has ended."""
     downtime_seconds: Seconds | None = None
+    """The longest time in which a producer may get no acknowledgement from a partition."""
     read_downtime_seconds: Seconds | None = None
+    """The same for a consumer or a group that waits for a record."""
     availability: Annotated[float, Meta(ge=0, le=1)] = 0.0
+    """The required share of the time without downtime."""
     acks_per_second: Annotated[int, Meta(ge=0)] = 0
+    """The required throughput of all producers together, outside failovers."""
     stable_leaders: bool = False
+    """No leader may change."""
     no_slow_nodes: bool = False
     """The cluster may not judge any node to be slow."""
 
 
 class ChaosScenario(_Section, frozen=True):
-    """Everything that defines a test, except the cluster that it runs on.
-
-    fault_every: seconds from the start of a fault to the start of the next. overlap: faults begin at random times and
-    do not wait for the cluster to recover. nodes, node_config: apply to clusters that the test starts itself.
-    host_load: the share of each core that other programs use, while the test runs its own processes.
-    """
+    """Everything that defines a test, except the cluster that it runs on."""
 
     name: str = ""
     description: str = ""
     seed: int | None = None
     seconds: Seconds = 60.0
     nodes: Annotated[int, Meta(ge=3, le=9)] = 3
+    """The size of a cluster that the test starts itself."""
     fault_every: Annotated[float, Meta(ge=0.5, le=86_400)] = 5.0
+    """Seconds from the start of a fault to the start of the next."""
     overlap: bool = False
+    """Faults begin at random times and do not wait for the cluster to recover."""
     host_load: Annotated[float, Meta(ge=0, le=1)] = 0.0
+    """The share of each core that other programs use, while the test runs its own processes."""
     node_config: dict[str, str] = {}
+    """Settings of the nodes that the test starts itself."""
     workload: Workload = Workload()
     app: AppWorkload | None = None
     transactions: TransactionWorkload | None = None

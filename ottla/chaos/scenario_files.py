@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from ottla.chaos.errors import ChaosError
 from ottla.chaos.scenario import ChaosScenario
 
-BUILT_IN = {each.stem: each for each in sorted(Path(__file__).with_name("scenarios").glob("*.toml"))}
+BUILT_IN = {path.stem: path for path in sorted(Path(__file__).with_name("scenarios").glob("*.toml"))}
 
 
 def load_scenario(name: str, **overrides: object) -> ChaosScenario:
-    """Read a built-in scenario or a file. overrides: top-level values, ignored if None. Raises ChaosError."""
+    """Read a built-in scenario or a file. Overrides other than None replace top-level values. Raises ChaosError."""
     path = BUILT_IN.get(name, Path(name))
     if not path.is_file():
         # PowerShell completes a name to .\orders.toml, also for a command that runs in a container.

@@ -27,12 +27,14 @@ LOG_LINES_MAX = 100_000
 
 
 class SimulationResult(NamedTuple):
-    """A simulated test. trace: a hash of all messages and of the history. log: the lines of all nodes."""
+    """The outcome of a simulated test."""
 
     verdict: Verdict
     history: History
     trace: str
+    """A hash of all messages and of the history."""
     log: list[str]
+    """The log lines of all nodes."""
 
 
 class _SimulationLog:
@@ -98,7 +100,7 @@ def shrink_scenario(scenario: ChaosScenario, anomaly: str) -> ChaosScenario:
         return bool(simulate_scenario(candidate).verdict.checks[anomaly])
 
     scenario = scenario.with_features_of(scenario.seed or 0)
-    rules = tuple(each.as_rule() for each in plan_faults(scenario, scenario.seed or 0))
+    rules = tuple(fault.as_rule() for fault in plan_faults(scenario, scenario.seed or 0))
     size = (len(rules) + 1) // 2
     while size:
         count = len(rules)
@@ -107,10 +109,10 @@ def shrink_scenario(scenario: ChaosScenario, anomaly: str) -> ChaosScenario:
             if fails(replace(scenario, faults=fewer)):
                 rules = fewer
         size = 1 if size == 1 and len(rules) < count else size // 2
-    found = replace(scenario, faults=rules, description="")
-    last_s = max(((each.at or 0) + each.seconds for each in rules), default=0)
-    shorter = replace(found, seconds=float(round(last_s + 2)))
-    return shorter if shorter.seconds < found.seconds and fails(shorter) else found
+    reduced = replace(scenario, faults=rules, description="")
+    last_s = max(((rule.at or 0) + rule.seconds for rule in rules), default=0)
+    shorter = replace(reduced, seconds=float(round(last_s + 2)))
+    return shorter if shorter.seconds < reduced.seconds and fails(shorter) else reduced
 
 
 def regression_test(scenario: ChaosScenario) -> str:

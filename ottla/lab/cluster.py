@@ -61,7 +61,6 @@ class Cluster:
         self._users = users
         """None unless the cluster is secure."""
         self._librdkafka = librdkafka
-        """The settings for an external cluster."""
         self.grpc = grpc
         """The bootstrap addresses for Ottla's clients."""
         self.kafka = kafka

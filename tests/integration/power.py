@@ -24,4 +24,4 @@ def lossy_file_systems(folder: Path, names: list[str]) -> Iterator[list[LossyFil
         yield made
     finally:
         for each in made:
-            each.give_up()
+            each.unmount_lazily()

@@ -72,7 +72,7 @@ class Powered:
     async def back(self, *nodes: int) -> None:
         """Restore the power of these nodes, and wait until they serve."""
         for node in nodes:
-            await asyncio.to_thread(self._disks[node].come_back)
+            await asyncio.to_thread(self._disks[node].remount)
             self.cluster.start(node)
         await self.cluster.wait_serving(nodes)
 
@@ -121,7 +121,7 @@ def test_a_power_cut_loses_unsynced_data(tmp_path: Path) -> None:
             disk.cut_power()
             with pytest.raises(OSError, match="Input/output error"):
                 os.fsync(file.fileno())
-        disk.come_back()
+        disk.remount()
         assert path.read_bytes() == b"synced"
         assert not (disk.folder / "new").exists()
 

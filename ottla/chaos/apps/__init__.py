@@ -1,1 +1,1 @@
-"""Runs the handlers of an `ottla.App` during a test."""
+"""Runs the handlers of an `ottla.App` during a test. Start with `app_run.py`."""

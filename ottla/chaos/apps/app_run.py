@@ -33,7 +33,7 @@ class AppUnderTest:
     """Runs one worker of the app from `start_app` until `finish_app`."""
 
     def __init__(self, workload: AppWorkload, target: ChaosTarget, seed: int, recorder: HistoryRecorder) -> None:
-        """Raises ChaosError."""
+        """Load the app's file. Raises ChaosError."""
         self._workload = workload
         self._target = target
         self._recorder = recorder
@@ -61,7 +61,9 @@ class AppUnderTest:
     async def _send_records(self) -> None:
         workload = self._workload
         async with Producer(self._target.grpc) as producer, asyncio.TaskGroup() as tasks:
-            for number in itertools.takewhile(lambda _: not self._faults_ended.is_set(), itertools.count()):
+            for number in itertools.count():
+                if self._faults_ended.is_set():
+                    break
                 key, headers = f"key-{number % workload.keys}", [(NUMBER_HEADER, b"%d" % number)]
                 value = Template(workload.value).safe_substitute(n=number, key=key)
                 delivery = await producer.send(workload.topics[0], value.encode(), key=key.encode(), headers=headers)
@@ -115,7 +117,7 @@ class AppFile:
     """A Python file with an app. Each object executes it again, so that no seed sees the variables of another."""
 
     def __init__(self, file: str) -> None:
-        """file: empty for the default app. Raises ChaosError."""
+        """Execute the file, or the default app if the name is empty. Raises ChaosError."""
         path = Path(file).absolute() if file else Path(__file__).with_name("flaky.py")
         spec = spec_from_file_location(MODULE, path)
         if spec is None or spec.loader is None or not path.is_file():

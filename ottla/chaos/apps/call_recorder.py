@@ -29,13 +29,13 @@ class HandlerCallRecorder:
         self._rng = rng
         self.handled: set[int] = set()
 
-    async def __call__(self, given: Message | list[Message], call: Next) -> Any:
+    async def __call__(self, delivery: Message | list[Message], call: Next) -> Any:
         """Call the handler with a message or a batch."""
-        messages = given if isinstance(given, list) else [given]
-        numbers = [number for each in messages for number in numbers_in(each.headers)]
+        messages = delivery if isinstance(delivery, list) else [delivery]
+        numbers = [number for message in messages for number in numbers_in(message.headers)]
         start = self._recorder.now()
         try:
-            result = await call(given)
+            result = await call(delivery)
         except BaseException as error:
             status: OpStatus = "ok" if drops(error) else "info" if isinstance(error, PartialFailure) else "fail"
             self._record_calls(start, numbers, status, repr(error)[:ERROR_MAX])

@@ -20,10 +20,10 @@ class RetryInvariant:
     """
 
     def __init__(self, group: str, topic: str, handled: Collection[int]) -> None:
-        """handled: the numbers of the handled records; the caller adds to it."""
         self._group = group
         self._topic = topic
         self._handled = handled
+        """The numbers of the handled records. The caller adds to it."""
         self._copied: set[int] = set()
         self._read_to: dict[Partition, int] = {}
         # partition -> offset -> number
@@ -40,7 +40,7 @@ class RetryInvariant:
             if commit is None:
                 continue
             finished = FinishedOffsets(commit.offset, decode(commit.offset, commit.metadata))
-            for offset in [each for each in numbers if each in finished]:
+            for offset in [offset for offset in numbers if offset in finished]:
                 number = numbers.pop(offset)
                 if number not in self._handled and number not in self._copied and self._read_copies(brokers):
                     assert number in self._copied, (
@@ -50,10 +50,10 @@ class RetryInvariant:
 
     def _read_copies(self, brokers: Sequence[Broker]) -> bool:
         """Read all other topics. Returns False if one of their partitions has no readable in-sync replica."""
-        image = max((each.image for each in brokers), key=lambda each: each.offset)
+        image = max((broker.image for broker in brokers), key=lambda broker: broker.offset)
         unread = {
-            (topic.topic_id, number): found.isr
-            for topic, number, found in image.partitions()
+            (topic.topic_id, number): state.isr
+            for topic, number, state in image.partitions()
             if topic.name != self._topic and not topic.name.startswith("__")
         }
         for broker in brokers:

@@ -1,1 +1,1 @@
-"""Pure functions that find anomalies in a history."""
+"""Pure functions that find anomalies in a history. `anomaly.py` lists the guarantees; `verdict.py` runs all checks."""

@@ -48,14 +48,15 @@ CHECKS = {
 
 
 class Anomaly(msgspec.Struct, frozen=True):
-    """A violated guarantee. name: a key of CHECKS. proof: the operations that show it.
-
-    host_explains: a limit of time was missed by less than an overloaded host has cost at that moment, or the host has
-    delayed a wait that did not end.
-    """
+    """A violated guarantee."""
 
     name: str
+    """A key of CHECKS."""
     time: float
     text: str
     proof: tuple[HistoryEvent, ...] = ()
+    """The operations that show the violation."""
     host_explains: bool = False
+    """A limit of time was missed by less than an overloaded host has cost at that moment, or the host has delayed a
+    wait that did not end.
+    """

@@ -23,15 +23,15 @@ class _Ownership:
 
 def first_deliveries(history: History) -> dict[str, dict[str, float]]:
     """Return when each value first reached each reader. A reader is a group, or a consumer without a group."""
-    found: dict[str, dict[str, float]] = {
-        each.group or each.client: {} for each in history.of_type(ClientStarted) if each.reads
+    deliveries: dict[str, dict[str, float]] = {
+        client.group or client.client: {} for client in history.of_type(ClientStarted) if client.reads
     }
     for poll in history.of_type(PollOp):
-        times = found.get(history.client(poll.client).group or poll.client)
+        times = deliveries.get(history.client(poll.client).group or poll.client)
         if times is not None:
             for _, _, value in poll.records:
                 times.setdefault(value, poll.time)
-    return found
+    return deliveries
 
 
 def check_consumers(history: History) -> Iterator[Anomaly]:
@@ -42,7 +42,7 @@ def check_consumers(history: History) -> Iterator[Anomaly]:
 
 
 def _unseen(history: History) -> Iterator[Anomaly]:
-    sends = [each for each in history.of_type(SendOp) if each.status == "ok" and each.value in history.final_values]
+    sends = [send for send in history.of_type(SendOp) if send.status == "ok" and send.value in history.final_values]
     is_delayed = host_delayed_wait(history, history.end)
     for reader, times in first_deliveries(history).items():
         read_to: dict[int, int] = defaultdict(lambda: -1)
@@ -58,13 +58,13 @@ def _unseen(history: History) -> Iterator[Anomaly]:
 
 def _ownerships(history: History) -> dict[tuple[str, int], list[_Ownership]]:
     """Return the ownerships of each group and partition, in the order of their assignments."""
-    found: dict[tuple[str, int], list[_Ownership]] = defaultdict(list)
+    ownerships: dict[tuple[str, int], list[_Ownership]] = defaultdict(list)
     current: dict[tuple[str, int], _Ownership] = {}
     for event in history.events:
         if isinstance(event, AssignOp):
             for partition in event.partitions:
                 current[event.client, partition] = new = _Ownership(event)
-                found[history.client(event.client).group or event.client, partition].append(new)
+                ownerships[history.client(event.client).group or event.client, partition].append(new)
         elif isinstance(event, PollOp):
             for record in event.records:
                 if (owned := current.get((event.client, record[0]))) and owned.first_poll is None:
@@ -73,7 +73,7 @@ def _ownerships(history: History) -> dict[tuple[str, int], list[_Ownership]]:
             for partition in event.offsets:
                 if owned := current.get((event.client, partition)):
                     owned.commits.append(event)
-    return found
+    return ownerships
 
 
 def _check_handovers(partition: int, ownerships: list[_Ownership]) -> Iterator[Anomaly]:
@@ -86,7 +86,7 @@ def _check_handovers(partition: int, ownerships: list[_Ownership]) -> Iterator[A
     floor = 0
     for owned in ownerships:
         assign, poll = owned.assign, owned.first_poll
-        accepted = [each for each in owned.commits if each.status == "ok"]
+        accepted = [commit for commit in owned.commits if commit.status == "ok"]
         if last is not None and accepted and last.start > assign.time:
             text = f"{last.client} committed partition {partition} after it was assigned to {assign.client}"
             yield Anomaly("overlapping-owners", last.time, text, (assign, last, accepted[0]))
@@ -98,5 +98,9 @@ def _check_handovers(partition: int, ownerships: list[_Ownership]) -> Iterator[A
             yield Anomaly("lost-commit", poll.time, text, (last, assign, poll))
         if accepted:
             last = accepted[-1]
-            late = [each for each in owned.commits if each.status == "info" or each.time - each.start > RETRIED_AFTER_S]
-            floor = min(each.offsets[partition] for each in (last, *late))
+            late = [
+                commit
+                for commit in owned.commits
+                if commit.status == "info" or commit.time - commit.start > RETRIED_AFTER_S
+            ]
+            floor = min(commit.offsets[partition] for commit in (last, *late))

@@ -22,13 +22,14 @@ AFTERMATH_S = 10.0
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """A time in which a client waited for a partition and nothing succeeded. fault: the likely cause."""
+    """A time in which a client waited for a partition and nothing succeeded."""
 
     client: str
     partition: int
     start: float
     end: float
     fault: FaultInjected | None
+    """The likely cause."""
 
     @property
     def seconds(self) -> float:
@@ -41,13 +42,14 @@ class Gap(msgspec.Struct, frozen=True):
 
 
 class ClientDowntime(msgspec.Struct, frozen=True):
-    """How well a partition served a producer or a reader. availability: from 0 to 1."""
+    """How well a partition served a producer or a reader."""
 
     client: str
     partition: int
     produces: bool
     records: int
     availability: float
+    """The share of the time without downtime, from 0 to 1."""
     gaps: tuple[Gap, ...]
 
 
@@ -77,36 +79,36 @@ def measure_downtime(history: History) -> list[ClientDowntime]:
             is_due = send.status == "ok" and (not finals or send.value in history.final_values)
             end = times.get(send.value, history.end if is_due else send.time)
             add_wait(send, reader, end, reads=True, succeeded=send.value in times)
-    found = []
-    for (reads, client, partition), own in sorted(waits.items()):
-        own.sort()
-        all_gaps = (Gap(client, partition, *each, _cause(faults, *each)) for each in _gaps(own))
-        gaps = tuple(each for each in all_gaps if not _is_first_rebalance(each, history))
-        down_s = sum(each.seconds for each in gaps if each.seconds >= DOWNTIME_MIN_S)
-        availability = 1 - down_s / (own[-1].end - min(each.start for each in own)) if down_s else 1.0
-        records = sum(each.succeeded for each in own)
-        found.append(ClientDowntime(client, partition, not reads, records, max(0.0, availability), gaps))
-    return found
+    downtimes = []
+    for (reads, client, partition), client_waits in sorted(waits.items()):
+        client_waits.sort()
+        all_gaps = (Gap(client, partition, *period, _cause(faults, *period)) for period in _gaps(client_waits))
+        gaps = tuple(gap for gap in all_gaps if not _is_first_rebalance(gap, history))
+        down_s = sum(gap.seconds for gap in gaps if gap.seconds >= DOWNTIME_MIN_S)
+        availability = 1 - down_s / (client_waits[-1].end - min(wait.start for wait in client_waits)) if down_s else 1.0
+        records = sum(wait.succeeded for wait in client_waits)
+        downtimes.append(ClientDowntime(client, partition, not reads, records, max(0.0, availability), gaps))
+    return downtimes
 
 
 def _is_first_rebalance(gap: Gap, history: History) -> bool:
     """Return whether a group's gap belongs to the warm-up: it began before the first fault, and the partition was on
     its way to a member that had none before. With KIP-848, a member learns of it only with its next heartbeat.
     """
-    if gap.fault is not None or gap.start > min((each.start for each in history.faults), default=history.end):
+    if gap.fault is not None or gap.start > min((fault.start for fault in history.faults), default=history.end):
         return False
-    firsts = {each.client: each for each in reversed(history.of_type(AssignOp)) if each.partitions}
+    firsts = {assign.client: assign for assign in reversed(history.of_type(AssignOp)) if assign.partitions}
     return any(
-        history.client(each.client).group == gap.client
-        and gap.partition in each.partitions
-        and gap.start <= each.time <= gap.end
-        for each in firsts.values()
+        history.client(assign.client).group == gap.client
+        and gap.partition in assign.partitions
+        and gap.start <= assign.time <= gap.end
+        for assign in firsts.values()
     )
 
 
 def _gaps(waits: Sequence[_Wait]) -> Iterator[tuple[float, float]]:
-    """Return the start and end of each gap. waits: ordered by their ends."""
-    earliest_starts = list(accumulate((each.start for each in reversed(waits)), min))[::-1]
+    """Yield the start and end of each gap. The waits must be ordered by their ends."""
+    earliest_starts = list(accumulate((wait.start for wait in reversed(waits)), min))[::-1]
     since = earliest_starts[0]
     for index, wait in enumerate(waits, 1):
         is_last = index == len(waits)
@@ -119,36 +121,38 @@ def _gaps(waits: Sequence[_Wait]) -> Iterator[tuple[float, float]]:
 def _cause(faults: Sequence[FaultInjected], start: float, end: float) -> FaultInjected | None:
     """Return the newest fault that was active when a gap began, or else the one that had ended last."""
     # A wait may have begun shortly before the fault that prolongs it.
-    begun = [each for each in faults if each.start < min(end, start + DOWNTIME_MIN_S)]
-    recent = [each for each in begun if start <= each.time + AFTERMATH_S]
-    return max(recent, key=lambda each: (min(each.time, start), each.start), default=None)
+    begun = [fault for fault in faults if fault.start < min(end, start + DOWNTIME_MIN_S)]
+    recent = [fault for fault in begun if start <= fault.time + AFTERMATH_S]
+    return max(recent, key=lambda fault: (min(fault.time, start), fault.start), default=None)
 
 
 def check_downtime(history: History, downtimes: Sequence[ClientDowntime]) -> Iterator[Anomaly]:
     """Compare the gaps with the guarantees of the scenario."""
     limits = history.run.scenario.guarantees
-    for each in downtimes:
-        for gap in each.gaps:
+    for downtime in downtimes:
+        for gap in downtime.gaps:
             exceeded = []
             if gap.seconds > limits.recovery_seconds:
                 recovery_s = _longest_without_fault(gap, history.faults)
                 exceeded.append(("slow-recovery", "recovery_seconds", recovery_s, limits.recovery_seconds))
-            if each.produces and limits.downtime_seconds is not None:
+            if downtime.produces and limits.downtime_seconds is not None:
                 exceeded.append(("downtime", "downtime_seconds", gap.seconds, limits.downtime_seconds))
-            if not each.produces and limits.read_downtime_seconds is not None:
+            if not downtime.produces and limits.read_downtime_seconds is not None:
                 exceeded.append(("downtime", "read_downtime_seconds", gap.seconds, limits.read_downtime_seconds))
             for name, key, seconds, limit in exceeded:
                 if seconds > limit:
                     text = f"a downtime of {gap}, exceeds the limit of {limit:g} s ({key})"
                     host_explains = seconds - host_delay_s(history, gap.start, gap.end) <= limit
                     yield Anomaly(name, gap.start, text, _proof(history, gap), host_explains)
-        if each.availability < limits.availability:
-            text = f"partition {each.partition} served {each.client} for {each.availability:.2%} of the time"
+        if downtime.availability < limits.availability:
+            text = (
+                f"partition {downtime.partition} served {downtime.client} for {downtime.availability:.2%} of the time"
+            )
             text += f", less than {limits.availability:.2%}"
-            down = [gap for gap in each.gaps if gap.seconds >= DOWNTIME_MIN_S]
+            down = [gap for gap in downtime.gaps if gap.seconds >= DOWNTIME_MIN_S]
             delay_s = sum(host_delay_s(history, gap.start, gap.end) for gap in down)
             own_share = 1 - delay_s / sum(gap.seconds for gap in down)
-            host_explains = (1 - each.availability) * own_share <= 1 - limits.availability
+            host_explains = (1 - downtime.availability) * own_share <= 1 - limits.availability
             worst = max(down, key=lambda gap: gap.seconds)
             yield Anomaly("availability", worst.start, text, _proof(history, worst), host_explains)
 
@@ -157,9 +161,9 @@ def _proof(history: History, gap: Gap) -> tuple[HistoryEvent, ...]:
     """Return the fault of a gap, and the send that its producer waited longest for."""
     sends = history.of_type(SendOp)
     during = sends[bisect_left(sends, gap.start, key=_end_of) : bisect_right(sends, gap.end, key=_end_of)]
-    own = (each for each in during if (each.client, each.partition) == (gap.client, gap.partition))
-    slowest = max(own, key=lambda each: each.time - each.start, default=None)
-    return tuple(each for each in (gap.fault, slowest) if each is not None)
+    client_sends = (send for send in during if (send.client, send.partition) == (gap.client, gap.partition))
+    slowest = max(client_sends, key=lambda send: send.time - send.start, default=None)
+    return tuple(event for event in (gap.fault, slowest) if event is not None)
 
 
 def _end_of(send: SendOp) -> float:

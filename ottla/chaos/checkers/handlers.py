@@ -10,13 +10,13 @@ def check_handlers(history: History) -> Iterator[Anomaly]:
     """Find records that were never handled, or too early. Repeated calls are legal, so only the first ones count."""
     first_calls, first_successes = dict[int, HandlerOp](), dict[int, HandlerOp]()
     for call in history.of_type(HandlerOp):
-        first_calls[call.number] = min(first_calls.get(call.number, call), call, key=lambda each: each.start)
+        first_calls[call.number] = min(first_calls.get(call.number, call), call, key=lambda op: op.start)
         if call.status != "fail":
             first_successes.setdefault(call.number, call)
     app = history.run.scenario.app
     for finished in history.of_type(AppFinished)[-1:]:
         dead_letters, latest = set(finished.dead_letters), dict[str, HandlerOp]()
-        for sent in sorted(history.of_type(AppRecordSent), key=lambda each: each.number):
+        for sent in sorted(history.of_type(AppRecordSent), key=lambda record: record.number):
             first, before = first_calls.get(sent.number), latest.get(sent.key)
             if first and before and _overtakes(first, before) and (app is None or app.ordered):
                 text = f"the handler got record {sent.number} of {sent.key} before it had finished {before.number}"

@@ -13,9 +13,11 @@ WAIT_DELAY_SHARE = 0.1
 
 def host_delay_s(history: History, start: float, end: float) -> float:
     """Return how many seconds between two times the host may have cost: its stalls, or the share of other programs."""
-    samples = [each for each in history.of_type(HostObserved) if start <= each.time <= end + SAMPLE_S + each.stall]
-    stalled_s = sum(each.stall for each in samples if each.stall >= STALL_S)
-    load = max((each.load for each in samples), default=0.0)
+    samples = [
+        sample for sample in history.of_type(HostObserved) if start <= sample.time <= end + SAMPLE_S + sample.stall
+    ]
+    stalled_s = sum(sample.stall for sample in samples if sample.stall >= STALL_S)
+    load = max((sample.load for sample in samples), default=0.0)
     return max(stalled_s, (end - start) * (1 - 1 / load) if load > LOAD_MAX else 0.0)
 
 
@@ -31,9 +33,9 @@ def host_delayed_wait(history: History, end: float, limit_s: float | None = None
 def host_warnings(history: History) -> Iterator[str]:
     """Return a sentence about the longest stall and one about the highest load, if they are not normal."""
     samples = history.of_type(HostObserved)
-    stalled = max(samples, key=lambda each: each.stall, default=None)
+    stalled = max(samples, key=lambda sample: sample.stall, default=None)
     if stalled is not None and stalled.stall >= STALL_S:
         yield f"The test itself could not run for {stalled.stall:.1f} s at {stalled.time:.0f} s, which adds to gaps."
-    load = max((each.load for each in samples), default=0.0)
+    load = max((sample.load for sample in samples), default=0.0)
     if load > LOAD_MAX:
         yield f"The host's load reached {load:.1f} per core, so gaps are longer than on an idle host."

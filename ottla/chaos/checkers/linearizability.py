@@ -26,28 +26,28 @@ class SearchLimitError(Exception):
 def check_registers(history: History) -> Iterator[Anomaly]:
     """Find keys whose operations are not linearizable. Raises SearchLimitError."""
     by_key: dict[str, list[RegisterOp]] = defaultdict(list)
-    for each in history.of_type(RegisterOp):
-        by_key[each.key].append(each)
+    for operation in history.of_type(RegisterOp):
+        by_key[operation.key].append(operation)
     for key, operations in by_key.items():
         stuck = first_nonlinearizable(operations)
         if stuck is not None:
-            before = [each for each in operations if each.time < stuck.time and each.status == "ok"]
+            before = [operation for operation in operations if operation.time < stuck.time and operation.status == "ok"]
             text = f"no order of the operations on {key} explains the {stuck.function} of {stuck.value}"
             yield Anomaly("nonlinearizable", stuck.time, text, (*before[-PROOF_OPERATIONS:], stuck))
 
 
 def first_nonlinearizable(operations: Sequence[RegisterOp]) -> RegisterOp | None:
     """Return the first operation that no order explains, or None if there is none. Raises SearchLimitError."""
-    calls = sorted(_relevant(operations), key=lambda each: each.start)
+    calls = sorted(_relevant(operations), key=lambda operation: operation.start)
     # An operation with an unknown result may take effect at any later time, or never.
-    ends = [math.inf if each.status == "info" else each.time for each in calls]
+    ends = [math.inf if call.status == "info" else call.time for call in calls]
     pending: list[_State] = [(0, (), None)]
     visited = set(pending)
     furthest = -math.inf
     while pending:
         after, skipped, value = pending.pop()
         # The next operation must have started before any of the remaining ones has ended.
-        deadline, limit = min((ends[each] for each in skipped), default=math.inf), after
+        deadline, limit = min((ends[index] for index in skipped), default=math.inf), after
         while limit < len(calls) and calls[limit].start <= deadline:
             deadline = min(deadline, ends[limit])
             limit += 1
@@ -57,7 +57,7 @@ def first_nonlinearizable(operations: Sequence[RegisterOp]) -> RegisterOp | None
         for index in sorted((*skipped, *range(after, limit)), key=ends.__getitem__, reverse=True):
             call = calls[index]
             if call.function == "write" or value == (call.value if call.function == "read" else call.expected):
-                rest = tuple(each for each in (*skipped, *range(after, index)) if each != index)
+                rest = tuple(other_index for other_index in (*skipped, *range(after, index)) if other_index != index)
                 state = max(after, index + 1), rest, call.value
                 if state not in visited:
                     visited.add(state)
@@ -69,7 +69,9 @@ def first_nonlinearizable(operations: Sequence[RegisterOp]) -> RegisterOp | None
 
 def _relevant(operations: Sequence[RegisterOp]) -> Iterator[RegisterOp]:
     """Leave out operations without an effect, and uncertain writes of a value that no other operation depends on."""
-    needed = {each.value if each.function == "read" else each.expected for each in operations}
-    for each in operations:
-        if each.status == "ok" or (each.status == "info" and each.function != "read" and each.value in needed):
-            yield each
+    needed = {operation.value if operation.function == "read" else operation.expected for operation in operations}
+    for operation in operations:
+        if operation.status == "ok" or (
+            operation.status == "info" and operation.function != "read" and operation.value in needed
+        ):
+            yield operation

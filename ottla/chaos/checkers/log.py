@@ -29,15 +29,15 @@ def check_log(history: History) -> Iterator[Anomaly]:
 
 def sends_during_epoch_bumps(history: History) -> set[SendOp]:
     """Return the sends that were in progress when another send of their producer timed out. They may be duplicated."""
-    sends = [each for each in history.of_type(SendOp) if history.client(each.client).bumps_epoch]
+    sends = [send for send in history.of_type(SendOp) if history.client(send.client).bumps_epoch]
     timeouts: dict[str, list[float]] = defaultdict(list)
-    for send in sorted(sends, key=lambda each: each.time):
+    for send in sorted(sends, key=lambda send: send.time):
         if send.status == "info":
             timeouts[send.client].append(send.time)
     return {
-        each
-        for each in sends
-        if bisect_left(timeouts[each.client], each.start) < bisect_right(timeouts[each.client], each.time)
+        send
+        for send in sends
+        if bisect_left(timeouts[send.client], send.start) < bisect_right(timeouts[send.client], send.time)
     }
 
 
@@ -49,18 +49,18 @@ def _proof(record: Polled, operation: SendOp | PollOp) -> SendOp | PollOp:
 def _lost_writes(history: History, seen: Observations) -> Iterator[Anomaly]:
     """Compare with the final read. Without one, a record is lost if consumers have passed it and none has read it."""
     finals = history.of_type(FinalRead)[-1:]
-    kept, highest = set[tuple[int, str]](), dict[int, int]()
+    in_log, highest = set[tuple[int, str]](), dict[int, int]()
     for poll in history.of_type(PollOp):
         if not finals or poll.client == finals[0].client:
             for partition, offset, value in poll.records:
-                kept.add((partition, value))
+                in_log.add((partition, value))
                 highest[partition] = max(highest.get(partition, -1), offset)
     # A consumer that gets records out of order has not passed those before its highest offset.
-    is_ordered = all(history.client(each.client).ordered for each in history.of_type(PollOp))
+    is_ordered = all(history.client(poll.client).ordered for poll in history.of_type(PollOp))
     promised = seen | {(op.partition, op.offset, op.value): op for op in history.of_type(SendOp) if op.status == "ok"}
     for record, operation in promised.items():
         partition, offset, value = record
-        if (partition, value) not in kept and (finals or (is_ordered and 0 <= offset <= highest.get(partition, -1))):
+        if (partition, value) not in in_log and (finals or (is_ordered and 0 <= offset <= highest.get(partition, -1))):
             how = "acknowledged" if isinstance(operation, SendOp) else "read"
             text = f"{value} was {how} at offset {offset} of partition {partition} and is no longer in the log"
             yield Anomaly("lost-write", operation.time, text, (_proof(record, operation), *finals))
@@ -77,7 +77,7 @@ def _inconsistent_offsets(seen: Observations) -> Iterator[Anomaly]:
 
 
 def _wrong_values(history: History, seen: Observations) -> Iterator[Anomaly]:
-    sends = {(each.partition, each.value): each for each in history.of_type(SendOp)}
+    sends = {(send.partition, send.value): send for send in history.of_type(SendOp)}
     # A history that was cut off lacks the sends that had not ended.
     has_all_sends = bool(history.of_type(FinalRead))
     firsts: dict[tuple[int, str], Polled] = {}
@@ -99,7 +99,7 @@ def _wrong_values(history: History, seen: Observations) -> Iterator[Anomaly]:
 
 def _send_order(history: History) -> Iterator[Anomaly]:
     latest: dict[tuple[str, int], SendOp] = {}
-    for send in sorted(history.of_type(SendOp), key=lambda each: (each.start, each.offset)):
+    for send in sorted(history.of_type(SendOp), key=lambda send: (send.start, send.offset)):
         if send.status == "ok" and send.offset >= 0 and history.client(send.client).ordered:
             before = latest.get((send.client, send.partition))
             latest[send.client, send.partition] = send

@@ -16,21 +16,21 @@ def undisturbed_rates(history: History, downtimes: Sequence[ClientDowntime]) -> 
     A failover is the first second of a fault, and any downtime that began during a fault.
     """
     sends = history.of_type(SendOp)
-    acks = Counter(int(each.time) for each in sends if each.status == "ok")
-    disturbed = [(each.start, min(each.time, each.start + 1)) for each in history.faults]
-    gaps = (gap for each in downtimes if each.produces for gap in each.gaps if gap.seconds >= DOWNTIME_MIN_S)
-    disturbed += [(each.start, each.end) for each in gaps if each.fault and each.start <= each.fault.time]
+    acks = Counter(int(send.time) for send in sends if send.status == "ok")
+    disturbed = [(fault.start, min(fault.time, fault.start + 1)) for fault in history.faults]
+    gaps = (gap for client in downtimes if client.produces for gap in client.gaps if gap.seconds >= DOWNTIME_MIN_S)
+    disturbed += [(gap.start, gap.end) for gap in gaps if gap.fault and gap.start <= gap.fault.time]
     skipped = {second for start, end in disturbed for second in range(int(start), math.ceil(end))}
-    seconds = range(math.ceil(history.ready_at), int(max((each.start for each in sends), default=0)))
+    seconds = range(math.ceil(history.ready_at), int(max((send.start for send in sends), default=0)))
     return {second: acks[second] for second in seconds if second not in skipped}
 
 
 def check_throughput(history: History, rates: dict[int, int]) -> Iterator[Anomaly]:
-    """Find seconds with too few acknowledgements. rates: from `undisturbed_rates`."""
-    least = history.run.scenario.guarantees.acks_per_second
+    """Find the seconds of `undisturbed_rates` that have too few acknowledgements."""
+    minimum = history.run.scenario.guarantees.acks_per_second
     for second, count in rates.items():
-        if count < least:
-            text = f"second {second} had {count} acknowledgements, fewer than {least}"
+        if count < minimum:
+            text = f"second {second} had {count} acknowledgements, fewer than {minimum}"
             yield Anomaly("throughput", second, text, host_explains=host_delay_s(history, second, second + 1) > 0)
 
 
@@ -42,8 +42,8 @@ def check_leaders(history: History) -> Iterator[Anomaly]:
         if term.time > history.ready_at:
             yield Anomaly("election", term.time, f"node {term.node} became the controller in term {term.term}", (term,))
     known: dict[int, PartitionObserved] = {}
-    for now in history.of_type(PartitionObserved):
-        before, known[now.partition] = known.get(now.partition, now), now
-        if now.time > history.ready_at and now.epoch != before.epoch:
-            text = f"node {before.leader} lost the leadership of partition {now.partition}"
-            yield Anomaly("election", now.time, text, (before, now))
+    for state in history.of_type(PartitionObserved):
+        before, known[state.partition] = known.get(state.partition, state), state
+        if state.time > history.ready_at and state.epoch != before.epoch:
+            text = f"node {before.leader} lost the leadership of partition {state.partition}"
+            yield Anomaly("election", state.time, text, (before, state))

@@ -100,8 +100,8 @@ class _TransactionChecker:
                 yield Anomaly("G1a", poll.time, f"{read}, but {writer} was not committed", (writer, proof))
             elif write.offset != offset:
                 yield Anomaly("duplicate", poll.time, f"{read}, but it also has offset {write.offset}", (writer, proof))
-            elif (other := values.setdefault((topic, partition, offset), value)) != value:
-                yield Anomaly("inconsistent-offsets", poll.time, f"{read}, where {other} was read", (proof,))
+            elif (first_value := values.setdefault((topic, partition, offset), value)) != value:
+                yield Anomaly("inconsistent-offsets", poll.time, f"{read}, where {first_value} was read", (proof,))
 
     def wrong_commits(self) -> Iterator[Anomaly]:
         """Find transactions that should not have committed."""

@@ -44,17 +44,16 @@ EXAMPLES_MAX = 5
 
 
 class Verdict(msgspec.Struct, frozen=True):
-    """The result of a test; `verdict.json` has the same structure.
-
-    checks: the number of anomalies of each name, None if the test did not exercise the check. anomalies: examples.
-    """
+    """The result of a test; `verdict.json` has the same structure."""
 
     result: Literal["pass", "fail", "inconclusive"]
     explanation: str
     warnings: list[str]
     acknowledged: int
     checks: dict[str, int | None]
+    """The number of anomalies of each name, or None if the test did not exercise the check."""
     anomalies: list[Anomaly]
+    """At most EXAMPLES_MAX examples of each name."""
     longest_gap: Gap | None
     faults: list[FaultInjected]
     downtime: list[ClientDowntime]
@@ -64,7 +63,7 @@ def judge_history(history: History) -> Verdict:
     """Return the verdict. An anomaly fails a test even if it is incomplete; only a complete test can pass."""
     downtime = measure_downtime(history)
     doubts = list(_doubts(history, downtime))
-    found = [
+    anomalies = [
         *check_log(history),
         *check_consumers(history),
         *check_handlers(history),
@@ -73,25 +72,27 @@ def judge_history(history: History) -> Verdict:
         *check_adaptation(history),
     ]
     rates = undisturbed_rates(history, downtime)
-    found += [*check_throughput(history, rates), *check_leaders(history)]
-    found += _observed_anomalies(history)
+    anomalies += [*check_throughput(history, rates), *check_leaders(history)]
+    anomalies += _observed_anomalies(history)
     try:
-        found += check_registers(history)
+        anomalies += check_registers(history)
     except SearchLimitError as error:
         doubts.append(f"The search has ended: {error}.")
     counts, examples, order = Counter[str](), list[Anomaly](), list(CHECKS)
-    for each in sorted(found, key=lambda each: (each.host_explains, order.index(each.name), each.time)):
-        counts[each.name] += 1
-        if counts[each.name] <= EXAMPLES_MAX:
-            examples.append(each)
+    for anomaly in sorted(
+        anomalies, key=lambda anomaly: (anomaly.host_explains, order.index(anomaly.name), anomaly.time)
+    ):
+        counts[anomaly.name] += 1
+        if counts[anomaly.name] <= EXAMPLES_MAX:
+            examples.append(anomaly)
     warnings, unused = list(host_warnings(history)), _unused_checks(history, rates)
-    acknowledged = sum(each.status == "ok" for each in history.of_type(SendOp))
+    acknowledged = sum(send.status == "ok" for send in history.of_type(SendOp))
     faults, skipped = history.faults, _skipped_kinds(history, history.run.scenario.faults)
     result: Literal["pass", "fail", "inconclusive"]
-    if found and all(each.host_explains for each in found):
+    if anomalies and all(anomaly.host_explains for anomaly in anomalies):
         result, explanation = "inconclusive", f"The host was overloaded, which may be why {examples[0].text}."
-    elif found:
-        more = f" ({len(found):,} anomalies in all)" if len(found) > 1 else ""
+    elif anomalies:
+        more = f" ({len(anomalies):,} anomalies in all)" if len(anomalies) > 1 else ""
         result, explanation = "fail", f"{examples[0].name}: {examples[0].text}{more}."
     elif doubts:
         result, explanation = "inconclusive", doubts.pop(0)
@@ -107,10 +108,20 @@ def judge_history(history: History) -> Verdict:
         warnings.append(f"These kinds of faults did not occur before the test ended: {', '.join(skipped)}.")
     if unprotected := sends_during_epoch_bumps(history):
         warnings.append(f"{len(unprotected):,} records were not checked for duplicates: librdkafka had timed out.")
-    warnings += [each.text for each in history.of_type(WarningRaised)]
+    warnings += [warning.text for warning in history.of_type(WarningRaised)]
     checks = {name: counts.get(name, None if name in unused else 0) for name in CHECKS}
-    longest = max((gap for each in downtime for gap in each.gaps), key=lambda gap: gap.seconds, default=None)
-    return Verdict(result, explanation, warnings + doubts, acknowledged, checks, examples, longest, faults, downtime)
+    longest = max((gap for client in downtime for gap in client.gaps), key=lambda gap: gap.seconds, default=None)
+    return Verdict(
+        result=result,
+        explanation=explanation,
+        warnings=warnings + doubts,
+        acknowledged=acknowledged,
+        checks=checks,
+        anomalies=examples,
+        longest_gap=longest,
+        faults=faults,
+        downtime=downtime,
+    )
 
 
 def _observed_anomalies(history: History) -> Iterator[Anomaly]:
@@ -129,20 +140,19 @@ def _doubts(history: History, downtime: Sequence[ClientDowntime]) -> Iterator[st
     yield from doubts_about_adaptation(history)
     if history.run.scenario.app is not None:
         calls = history.of_type(HandlerOp)
-        if all(each.status == "fail" for each in calls):
+        if all(call.status == "fail" for call in calls):
             yield f"No call of a handler succeeded{f'; the first raised {calls[0].error}' if calls else ''}."
         if not history.of_type(AppFinished):
             yield "The dead letters of the app were not read at the end."
-    if (history.run.scenario.transactions or history.of_type(TransactionOp)) and not history.of_type(
-        TransactionsFinished
-    ):
+    has_transactions = history.run.scenario.transactions or history.of_type(TransactionOp)
+    if has_transactions and not history.of_type(TransactionsFinished):
         yield "The records of the transactions were not read at the end."
     if not downtime:
         yield "No record was sent."
-    for idle in [each for each in downtime if not each.records][:EXAMPLES_MAX]:
+    for idle in [client for client in downtime if not client.records][:EXAMPLES_MAX]:
         yield f"Partition {idle.partition} never served {idle.client}."
     last = {(op.client, op.partition): op for op in sorted(history.of_type(SendOp), key=lambda op: op.start)}
-    for failed in [each for each in last.values() if each.error][:EXAMPLES_MAX]:
+    for failed in [send for send in last.values() if send.error][:EXAMPLES_MAX]:
         yield f"The last send of {failed.client} to partition {failed.partition} failed: {failed.error}."
     if not history.of_type(FinalRead):
         yield "The log was not read at the end, so lost records may have gone unnoticed."
@@ -158,28 +168,30 @@ def _doubts_about_faults(history: History) -> Iterator[str]:
             f"Only {len(faults)} of {history.run.planned_faults} planned faults were injected, because the host was "
             f"overloaded: use an idle host, or raise `seconds`."
         )
-    for fault in [each for each in faults if not each.evidence][:EXAMPLES_MAX]:
+    for fault in [fault for fault in faults if not fault.evidence][:EXAMPLES_MAX]:
         yield f"The fault {fault} had no observable effect."
-    for name in _skipped_kinds(history, [each for each in history.run.scenario.faults if each.at is not None]):
+    for name in _skipped_kinds(history, [rule for rule in history.run.scenario.faults if rule.at is not None]):
         yield f"The time was over before the fault {name} was injected."
 
 
 def _skipped_kinds(history: History, rules: Sequence[FaultRule]) -> list[str]:
-    injected = {each.kind for each in history.of_type(FaultInjected)}
+    injected = {fault.kind for fault in history.of_type(FaultInjected)}
     return sorted({kind for rule in rules for kind in rule.kinds} - injected)
 
 
 def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
     run = history.run
     assigned = Counter(
-        (history.client(each.client).group, partition)
-        for each in history.of_type(AssignOp)
-        for partition in each.partitions
+        (history.client(assign.client).group, partition)
+        for assign in history.of_type(AssignOp)
+        for partition in assign.partitions
     )
-    has_commit = any(each.status == "ok" for each in history.of_type(CommitOp))
+    has_commit = any(commit.status == "ok" for commit in history.of_type(CommitOp))
     has_handover = has_commit and any(count > 1 for count in assigned.values())
-    has_read = any(each.records for each in history.of_type(PollOp))
-    has_write = any(each.status == "ok" and each.function != "read" for each in history.of_type(RegisterOp))
+    has_read = any(poll.records for poll in history.of_type(PollOp))
+    has_write = any(
+        operation.status == "ok" and operation.function != "read" for operation in history.of_type(RegisterOp)
+    )
     is_complete = bool(history.of_type(FinalRead))
     senders = [
         history.client(name) for name in {send.client for send in history.of_type(SendOp) if send.status == "ok"}
@@ -191,9 +203,9 @@ def _unused_checks(history: History, rates: dict[int, int]) -> set[str]:
         "inconsistent-offsets": has_read,
         "nonmonotonic-send": any(sender.ordered for sender in senders),
         "slow-recovery": bool(history.of_type(SendOp)),
-        "G1a": is_complete and any(each.status == "fail" for each in history.of_type(SendOp)),
+        "G1a": is_complete and any(send.status == "fail" for send in history.of_type(SendOp)),
         "unexpected-read": is_complete,
-        "unseen": is_complete and any(each.reads for each in history.of_type(ClientStarted)),
+        "unseen": is_complete and any(client.reads for client in history.of_type(ClientStarted)),
         "lost-commit": has_handover,
         "overlapping-owners": has_handover,
         "nonlinearizable": has_write,

@@ -49,7 +49,7 @@ class KafkaWorkloadProducer:
     def __init__(self, setup: ClientSetup) -> None:
         self._topic = setup.topic
         self._timestamp_ms = setup.timestamp_ms
-        own = {
+        settings = {
             **KafkaClient(setup.bootstrap).librdkafka_settings(),
             "acks": 1 if setup.kind.endswith("acks-1") else "all",
             "enable.idempotence": setup.kind == "kafka",
@@ -58,7 +58,7 @@ class KafkaWorkloadProducer:
             "delivery.timeout.ms": round(setup.delivery_timeout_s * 1000),
         }
         try:
-            self._producer = Producer({**SETTINGS, **own, **setup.producer_config})
+            self._producer = Producer({**SETTINGS, **settings, **setup.producer_config})
         except KafkaException as error:
             raise ChaosError(f"librdkafka refuses the scenario's producer_config: {error.args[0].str()}") from None
         self._stopping = threading.Event()
@@ -108,7 +108,7 @@ class KafkaWorkloadConsumer:
     def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
         self._setup = setup
         self._positions = positions
-        own = {
+        settings = {
             **KafkaClient(setup.bootstrap).librdkafka_settings(),
             # The library requires a group. Without a subscription or a commit, the cluster does not create it.
             "group.id": setup.group or setup.topic,
@@ -121,9 +121,9 @@ class KafkaWorkloadConsumer:
         }
         if setup.kind != "kafka-848":
             # A member whose coordinator dies while it leaves holds up its group for this long; the default is 45 s.
-            own["session.timeout.ms"] = 10_000
+            settings["session.timeout.ms"] = 10_000
         try:
-            self._consumer = Consumer({**SETTINGS, **own, **setup.consumer_config})
+            self._consumer = Consumer({**SETTINGS, **settings, **setup.consumer_config})
         except KafkaException as error:
             raise ChaosError(f"librdkafka refuses the scenario's consumer_config: {error.args[0].str()}") from None
         self._thread = ThreadPoolExecutor(1, "ottla chaos consumer")
@@ -143,18 +143,18 @@ class KafkaWorkloadConsumer:
             self._thread.shutdown(wait=False)
 
     def _on_assign(self, _consumer: object, partitions: list[TopicPartition]) -> None:
-        self._positions.assigned(each.partition for each in partitions)
+        self._positions.assigned(partition.partition for partition in partitions)
 
     def _on_revoke(self, _consumer: object, partitions: list[TopicPartition]) -> None:
-        revoked = {each.partition for each in partitions}
+        revoked = {partition.partition for partition in partitions}
         self._positions.revoked(revoked)
         # These records are not committed, so the next owner reads them.
-        self._polled = [each for each in self._polled if each[0] not in revoked]
+        self._polled = [record for record in self._polled if record[0] not in revoked]
 
     async def poll_values(self) -> list[Polled]:
         await self._in_thread(self._poll_available)
-        found, self._polled = self._polled, []
-        return found
+        records, self._polled = self._polled, []
+        return records
 
     def _poll_available(self) -> None:
         """Wait for a record, and take those that follow it at once. `consume` would wait for a full batch."""
@@ -168,15 +168,15 @@ class KafkaWorkloadConsumer:
             self._polled.append((message.partition(), message.offset(), as_text(message.value())))
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
-        wanted = [TopicPartition(self._setup.topic, *each) for each in offsets.items()]
-        for each in await self._in_thread(lambda: self._consumer.commit(offsets=wanted, asynchronous=False)):
-            if each.error is not None:
-                raise ClientError(str(each.error))
+        positions = [TopicPartition(self._setup.topic, *offset) for offset in offsets.items()]
+        for committed in await self._in_thread(lambda: self._consumer.commit(offsets=positions, asynchronous=False)):
+            if committed.error is not None:
+                raise ClientError(str(committed.error))
 
     async def end_offsets(self) -> list[int]:
-        partitions = [TopicPartition(self._setup.topic, each) for each in range(self._setup.partitions)]
+        partitions = [TopicPartition(self._setup.topic, index) for index in range(self._setup.partitions)]
         look_up = self._consumer.get_watermark_offsets
-        return await self._in_thread(lambda: [look_up(each, LOOKUP_TIMEOUT_S)[1] for each in partitions])
+        return await self._in_thread(lambda: [look_up(partition, LOOKUP_TIMEOUT_S)[1] for partition in partitions])
 
     async def _in_thread(self, call: Callable[[], T]) -> T:
         try:

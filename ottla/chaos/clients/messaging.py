@@ -32,7 +32,7 @@ class MessagingClient:
 
     async def connect(self) -> None:
         channels = map(self._view.channel, self._view.known_addresses)
-        self._stubs = [messaging_pb2_grpc.MessagingServiceStub(each) for each in channels]
+        self._stubs = [messaging_pb2_grpc.MessagingServiceStub(channel) for channel in channels]
         random.Random(self._setup.seed).shuffle(self._stubs)
 
     async def disconnect(self) -> None:
@@ -44,7 +44,7 @@ class MessagingClient:
         try:
             yield stub
         except (grpc.aio.AioRpcError, TimeoutError, EOFError, asyncio.InvalidStateError) as error:
-            self._stubs.sort(key=lambda each: each is stub)
+            self._stubs.sort(key=lambda candidate: candidate is stub)
             reason = plain_reason(error) if isinstance(error, grpc.aio.AioRpcError) else "the stream has ended"
             raise ClientError(reason) from error
 
@@ -99,7 +99,7 @@ class PullWorkloadConsumer(MessagingClient):
             if acks:
                 await stub.Acknowledge(pb.AcknowledgeRequest(group=group, ack=acks), timeout=CALL_TIMEOUT_S)
             response = await stub.Pull(request, timeout=CALL_TIMEOUT_S)
-        self._acks = [each.ack_id for each in response.records]
+        self._acks = [received.ack_id for received in response.records]
         return _values(response.records)
 
 
@@ -137,9 +137,9 @@ class StreamWorkloadConsumer(MessagingClient):
         except ClientError:
             self._end_stream()
             raise
-        self._acks = [each.ack_id for each in response.records]
+        self._acks = [received.ack_id for received in response.records]
         return _values(response.records)
 
 
 def _values(records: Iterable[pb.ReceivedRecord]) -> list[Polled]:
-    return [(each.partition, each.record.offset, as_text(each.record.value)) for each in records]
+    return [(received.partition, received.record.offset, as_text(received.record.value)) for received in records]

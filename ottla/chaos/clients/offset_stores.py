@@ -37,10 +37,10 @@ class GrpcOffsetStore:
         partitions = [common_pb2.TopicPartition(topic=self._setup.topic)]
         request = groups_pb2.FetchOffsetsRequest(group_id=self._setup.group, partitions=partitions)
         with self._rerouting():
-            reply = await self._stub.FetchOffsets(request, timeout=TIMEOUT_S)
-            if reply.HasField("error"):
-                raise BrokerError(reply.error)
-        return int(reply.offsets[0].offset)
+            response = await self._stub.FetchOffsets(request, timeout=TIMEOUT_S)
+            if response.HasField("error"):
+                raise BrokerError(response.error)
+        return int(response.offsets[0].offset)
 
     async def commit_offset(self, offset: int) -> None:
         offsets = [groups_pb2.OffsetToCommit(topic=self._setup.topic, offset=offset)]
@@ -84,19 +84,19 @@ class KafkaOffsetStore:
         topic = offset_fetch.OffsetFetchRequestTopic(name=self._setup.topic, partition_indexes=(0,))
         request = offset_fetch.OffsetFetchRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._kafka.call(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7)
-            raise_for_code(reply.error_code, None, "OffsetFetch")
-            (found,) = reply.topics[0].partitions
-            raise_for_code(found.error_code, None, "OffsetFetch")
-        return found.committed_offset
+            response = await self._kafka.call(self._coordinator, request, offset_fetch.OffsetFetchResponse, 7)
+            raise_for_code(response.error_code, None, "OffsetFetch")
+            (partition,) = response.topics[0].partitions
+            raise_for_code(partition.error_code, None, "OffsetFetch")
+        return partition.committed_offset
 
     async def commit_offset(self, offset: int) -> None:
         partition = offset_commit.OffsetCommitRequestPartition(committed_offset=offset)
         topic = offset_commit.OffsetCommitRequestTopic(name=self._setup.topic, partitions=(partition,))
         request = offset_commit.OffsetCommitRequest(group_id=self._setup.group, topics=(topic,))
         with self._rerouting():
-            reply = await self._kafka.call(self._coordinator, request, offset_commit.OffsetCommitResponse, 8)
-            raise_for_code(reply.topics[0].partitions[0].error_code, None, "OffsetCommit")
+            response = await self._kafka.call(self._coordinator, request, offset_commit.OffsetCommitResponse, 8)
+            raise_for_code(response.topics[0].partitions[0].error_code, None, "OffsetCommit")
 
     async def disconnect(self) -> None:
         self._kafka.close()

@@ -27,24 +27,26 @@ class FatalClientError(Exception):
 
 
 class ClientSetup(NamedTuple):
-    """How to create a client. kind: its name in the scenario. group: empty for none. seed: for its random choices.
-
-    producer_config, consumer_config: settings of librdkafka.
-    """
+    """How to create a client."""
 
     kind: str
+    """The client's name in the scenario, such as `kafka-848`."""
     bootstrap: str
     topic: str
     partitions: int
-    group: str
-    seed: str
-    sockets: KafkaSockets | None
-    producer_config: Mapping[str, str]
-    timestamp_age_s: float
+    group: str = ""
+    """Empty for a client without a group."""
+    seed: str = ""
+    """Decides the client's random choices."""
+    sockets: KafkaSockets | None = None
+    producer_config: Mapping[str, str] = {}
+    """Settings of librdkafka's producer."""
+    timestamp_age_s: float = 0
     delivery_timeout_s: float = 60
     padding: Sequence[tuple[str, bytes]] = ()
     """Headers of each record of the simulator's producers, which then compress their batches."""
     consumer_config: Mapping[str, str] = {}
+    """Settings of librdkafka's consumer."""
 
     def timestamp_ms(self) -> int:
         """Return the timestamp for a record that is sent now."""
@@ -65,8 +67,8 @@ class MemberPositions:
 
     def revoked(self, partitions: Iterable[int]) -> None:
         """Forget partitions that were revoked or lost."""
-        for each in partitions:
-            self.uncommitted.pop(each, None)
+        for partition in partitions:
+            self.uncommitted.pop(partition, None)
 
 
 class WorkloadProducer(Protocol):

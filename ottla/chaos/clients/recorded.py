@@ -26,11 +26,13 @@ ERROR_PAUSE_S = 0.1
 
 
 class ClientProgress:
-    """A client's progress. values: acknowledged or received. last: the latest success by partition."""
+    """What a client has achieved so far."""
 
     def __init__(self) -> None:
         self.values: set[str] = set()
+        """The values that were acknowledged or received."""
         self.last: dict[int, float] = {}
+        """The time of the latest success on each partition."""
         self.errors = 0
 
 
@@ -56,7 +58,9 @@ class RecordedProducer:
             await self._producer.connect()
             due = self._recorder.now()
             async with asyncio.TaskGroup() as tasks:
-                for number in itertools.takewhile(lambda _: not stop.is_set(), itertools.count()):
+                for number in itertools.count():
+                    if stop.is_set():
+                        break
                     tasks.create_task(self._send(number % self._partitions, f"{self.name}/{number}"))
                     due += 1 / rate
                     await asyncio.sleep(due - self._recorder.now())
@@ -81,10 +85,10 @@ class RecordedConsumer:
     """Polls without a pause. A group member commits once a second."""
 
     def __init__(self, name: str, setup: ClientSetup, progress: ClientProgress, recorder: HistoryRecorder) -> None:
-        """progress: shared by the members of a group."""
         self._name = name
         self._setup = setup
         self._progress = progress
+        """The members of a group share it."""
         self._recorder = recorder
         self._positions = MemberPositions(name, recorder)
         self._sessions = itertools.count()
@@ -101,7 +105,7 @@ class RecordedConsumer:
             await consumer.disconnect()
 
     async def consume(self, rejoin_s: float | None) -> None:
-        """Read until cancelled. rejoin_s: a group member leaves after so many seconds and joins as a new one."""
+        """Read until cancelled. After each `rejoin_s` seconds, a group member leaves and joins as a new one."""
         now = self._recorder.now
         while True:
             leave_at = now() + rejoin_s if rejoin_s and self._setup.group else math.inf

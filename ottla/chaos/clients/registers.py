@@ -42,9 +42,9 @@ class OffsetRegisterClient:
     """Commits and fetches an offset, with the protocol of its setup."""
 
     def __init__(self, name: str, setup: ClientSetup, values: Iterator[int], recorder: HistoryRecorder) -> None:
-        """values: shared by all clients of the register, so that each write is unique."""
         self._name = name
         self._values = values
+        """All clients of the register share it, so that each write is unique."""
         self._recorder = recorder
         self._rng = random.Random(setup.seed)
         self._store: OffsetStore = (
@@ -96,7 +96,7 @@ class MetadataRegisterClient:
 
     async def run(self) -> None:
         """Write and read until cancelled."""
-        stubs = [admin_pb2_grpc.AdminServiceStub(self._view.channel(each)) for each in self._view.known_addresses]
+        stubs = [admin_pb2_grpc.AdminServiceStub(self._view.channel(address)) for address in self._view.known_addresses]
         try:
             for value in itertools.count():
                 await asyncio.sleep(self._rng.uniform(0, 3 * PAUSE_MAX_S))
@@ -112,17 +112,19 @@ class MetadataRegisterClient:
         change = admin_pb2.ConfigChange(resource=self._topic, set={self._setting: str(FIRST_SETTING + value)})
         status: OpStatus = "info"
         try:
-            reply = await stub.AlterConfigs(admin_pb2.AlterConfigsRequest(changes=[change]), timeout=TIMEOUT_S)
-            if reply.resources[0].HasField("error"):
-                raise BrokerError(reply.resources[0].error)
+            response = await stub.AlterConfigs(admin_pb2.AlterConfigsRequest(changes=[change]), timeout=TIMEOUT_S)
+            if response.resources[0].HasField("error"):
+                raise BrokerError(response.resources[0].error)
             status = "ok"
         finally:
             end = self._recorder.now()
             self._recorder.record(RegisterOp(end, start, self._name, self._setting, "write", value, status))
 
     async def _read_settings(self, stub: Any, start: float) -> None:
-        reply = await stub.DescribeConfigs(admin_pb2.DescribeConfigsRequest(resources=[self._topic]), timeout=TIMEOUT_S)
-        for entry in reply.resources[0].entries:
+        response = await stub.DescribeConfigs(
+            admin_pb2.DescribeConfigsRequest(resources=[self._topic]), timeout=TIMEOUT_S
+        )
+        for entry in response.resources[0].entries:
             if entry.name in SETTINGS:
                 value = int(entry.value) - FIRST_SETTING if int(entry.value) >= FIRST_SETTING else None
                 self._recorder.record(

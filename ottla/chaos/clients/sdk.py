@@ -63,7 +63,7 @@ class SdkWorkloadConsumer:
     def __init__(self, setup: ClientSetup, positions: MemberPositions) -> None:
         self._setup = setup
         self._positions = positions
-        self._partitions = [TopicPartition(setup.topic, each) for each in range(setup.partitions)]
+        self._partitions = [TopicPartition(setup.topic, index) for index in range(setup.partitions)]
         self._consumer = Consumer(
             setup.bootstrap, group_id=setup.group or None, enable_auto_commit=False, rng=random.Random(setup.seed)
         )
@@ -79,17 +79,19 @@ class SdkWorkloadConsumer:
         await self._consumer.stop()
 
     def on_assigned(self, partitions: Sequence[TopicPartition]) -> None:
-        self._positions.assigned(each.partition for each in partitions)
+        self._positions.assigned(partition.partition for partition in partitions)
 
     def on_revoked(self, partitions: Sequence[TopicPartition]) -> None:
-        self._positions.revoked(each.partition for each in partitions)
+        self._positions.revoked(partition.partition for partition in partitions)
 
     async def poll_values(self) -> list[Polled]:
-        return [(each.partition, each.offset, as_text(each.value)) for each in await self._consumer.poll(POLL_S)]
+        return [
+            (record.partition, record.offset, as_text(record.value)) for record in await self._consumer.poll(POLL_S)
+        ]
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
-        await self._consumer.commit({self._partitions[each]: offset for each, offset in offsets.items()})
+        await self._consumer.commit({self._partitions[index]: offset for index, offset in offsets.items()})
 
     async def end_offsets(self) -> list[int]:
-        found = await self._consumer.offsets(dict.fromkeys(self._partitions, OffsetSpec.LATEST))
-        return [found[each].offset for each in self._partitions]
+        ends = await self._consumer.offsets(dict.fromkeys(self._partitions, OffsetSpec.LATEST))
+        return [ends[partition].offset for partition in self._partitions]

@@ -59,11 +59,19 @@ class WorkloadClients:
         if group:
             group = f"{self._topic}-{group}"
             self.groups.add(group)
-        seed = f"{self._seed} {name}"
-        partitions, config = self._workload.partitions, self._workload.producer_config
-        age_s = self._workload.timestamp_age or 0
-        setup = ClientSetup(kind, bootstrap, self._topic, partitions, group, seed, self._target.sockets, config, age_s)
-        return f"{name}-{kind}", setup._replace(padding=self._padding, consumer_config=self._workload.consumer_config)
+        return f"{name}-{kind}", ClientSetup(
+            kind=kind,
+            bootstrap=bootstrap,
+            topic=self._topic,
+            partitions=self._workload.partitions,
+            group=group,
+            seed=f"{self._seed} {name}",
+            sockets=self._target.sockets,
+            producer_config=self._workload.producer_config,
+            timestamp_age_s=self._workload.timestamp_age or 0,
+            padding=self._padding,
+            consumer_config=self._workload.consumer_config,
+        )
 
     async def start_clients(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
         """Start all clients, and wait until every partition has served each. Raises ChaosError."""
@@ -81,7 +89,7 @@ class WorkloadClients:
             for number, member in enumerate(members, 1):
                 rejoin_s = workload.rejoin_every if number == len(members) else None
                 self._start_consumer(tasks, f"member-{group}.{number}", member, f"group-{group}", rejoin_s)
-            if all(available_kind(each, self._target) not in UNORDERED for each in members):
+            if all(available_kind(kind, self._target) not in UNORDERED for kind in members):
                 self._committers.add(f"group-{group}")
         values = itertools.count()
         protocols = ["grpc"] * workload.offset_clients + ["kafka"] * workload.kafka_offset_clients
@@ -128,7 +136,7 @@ class WorkloadClients:
         else:
             readers = self.readers.values()
             await wait_while(
-                lambda: any(not each.values >= final.values for each in readers), timeout_s, self._recorder
+                lambda: any(not reader.values >= final.values for reader in readers), timeout_s, self._recorder
             )
             # Only now: an interruption during the wait must not make records look unseen.
             self._recorder.record(FinalRead(self._recorder.now(), name))
@@ -144,12 +152,12 @@ class WorkloadClients:
             nonlocal checked
             new = recorder.events[checked:]
             checked += len(new)
-            for each in new:
-                match each:
+            for event in new:
+                match event:
                     case CommitOp(status="ok"):
-                        waiting.discard(self._group_of[each.client])
+                        waiting.discard(self._group_of[event.client])
                     case RegisterOp(status="ok", function="write"):
-                        waiting.discard(each.client)
+                        waiting.discard(event.client)
             return waiting
 
         await wait_while(still_waiting, max(timeout_s, COMMITS_MIN_S), self._recorder)

@@ -1,1 +1,1 @@
-"""Plans faults, injects them and confirms their effect."""
+"""Plans faults, injects them and confirms their effect. `kinds.py` lists them, and `nemesis.py` injects them."""

@@ -30,13 +30,13 @@ class Reassign(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         observer, node = injection.observer, injection.nodes[0]
         layouts, loop = observer.layouts, asyncio.get_running_loop()
-        partition = max(layouts, key=lambda each: (layouts[each].leader == node, node in layouts[each].replicas))
+        partition = max(layouts, key=lambda index: (layouts[index].leader == node, node in layouts[index].replicas))
         before = layouts[partition].replicas
         leaving = node if node in before else before[0]
         # A partition may have only one replica on each host.
-        taken = {other for host in observer.hosts if {*host} & ({*before} - {leaving}) for other in host}
-        spare = [other for other in injection.target.ids if other not in (*before, *taken)]
-        moved = (*(each for each in before if each != leaving), *spare[:1])
+        occupied = {other for host in observer.hosts if {*host} & ({*before} - {leaving}) for other in host}
+        spare = [other for other in injection.target.ids if other not in (*before, *occupied)]
+        moved = (*(replica for replica in before if replica != leaving), *spare[:1])
         await self._move(injection, partition, moved)
         await injection.hold()
         deadline_s = loop.time() + injection.recovery_s
@@ -131,7 +131,7 @@ class RemoveVoter(FaultKind):
 async def _retry_request(
     injection: Injection, request: Callable[[], Awaitable[T]], done: ErrorCode | None = None
 ) -> T | None:
-    """Repeat a request while other faults make it fail. done: the error if an earlier attempt has succeeded."""
+    """Repeat a request while other faults make it fail. The error `done` means that an earlier attempt succeeded."""
     loop = asyncio.get_running_loop()
     deadline_s = loop.time() + injection.recovery_s
     while True:

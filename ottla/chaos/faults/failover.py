@@ -56,7 +56,7 @@ class FailoverCheck:
         producers: Mapping[str, ClientProgress],
         readers: Mapping[str, ClientProgress],
     ) -> None:
-        """Create it when the fault begins. The scenario must have both limits of downtime."""
+        """Start the clock: the fault begins now. The scenario must have both limits of downtime."""
         guarantees = scenario.guarantees
         assert guarantees.downtime_seconds is not None
         assert guarantees.read_downtime_seconds is not None

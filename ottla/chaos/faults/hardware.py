@@ -30,10 +30,11 @@ class HardwareFault(FaultKind):
     needs_own_cluster = can_wait_for_failover = True
 
     def __init__(self, kind: ImpairmentKind, effect: str, *amounts: float) -> None:
-        """effect: describes the affected operations, {} is the amount. amounts: the seed chooses one of them."""
         self._kind = kind
         self._effect = effect
+        """Describes the affected operations; {} stands for the amount."""
         self._amounts = amounts or (1.0,)
+        """The seed chooses one of them."""
 
     def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
         return ((node, 0) for node in injection.nodes)
@@ -44,7 +45,7 @@ class HardwareFault(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         target, amount = injection.owned, injection.amount or injection.rng.choice(self._amounts)
         places = sorted(set(self._places(injection)))
-        impairments = [Impairment(self._kind, *each, amount) for each in places]
+        impairments = [Impairment(self._kind, *place, amount) for place in places]
         target.impair(injection.number, impairments)
         try:
             await injection.hold()
@@ -82,7 +83,7 @@ class LinkFault(HardwareFault):
 
     def _places(self, injection: Injection) -> Iterator[tuple[int, int]]:
         for node in injection.nodes:
-            others = [each for each in injection.target.ids if each != node]
+            others = [peer for peer in injection.target.ids if peer != node]
             injection.rng.shuffle(others)
             yield from links_of(self._shape, node, others)
 
@@ -120,17 +121,17 @@ def links_of(shape: LinkShape, node: int, others: list[int]) -> list[tuple[int, 
         case "all":
             return both_ways(node, others)
         case "outgoing":
-            return [(node, each) for each in others]
+            return [(node, peer) for peer in others]
         case "incoming":
-            return [(each, node) for each in others]
+            return [(peer, node) for peer in others]
         case "one":
             return both_ways(node, others[:1])
         case "one-way":
             return [(node, others[0])]
         case "bridge":
-            return [link for each in others[:half] for link in both_ways(each, others[half:])]
+            return [link for peer in others[:half] for link in both_ways(peer, others[half:])]
         case "minority":
-            return [link for each in (node, *others[: half - 1]) for link in both_ways(each, others[half - 1 :])]
+            return [link for peer in (node, *others[: half - 1]) for link in both_ways(peer, others[half - 1 :])]
 
 
 class CutFromBrokers(NetworkPartition):
@@ -209,7 +210,7 @@ class FdLimit(HardwareFault):
         super().__init__("no-files", "files that could not be opened")
 
     async def apply_fault(self, injection: Injection) -> str:
-        starting = [each for each in injection.nodes if not injection.target.has_joined(each)]
+        starting = [node for node in injection.nodes if not injection.target.has_joined(node)]
         injection.owned.damaged.update(starting)
         try:
             return await super().apply_fault(injection)

@@ -18,26 +18,27 @@ from ottla.lab.nodes import Action, perform_on_all
 FAILOVER_POLL_S = 0.02
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class Injection:
-    """One fault on certain nodes.
-
-    number: unique in the test. recovery_s: the scenario's limit. interrupted: set when all faults must end at once.
-    amount: the strength, if the scenario sets it. files: a pattern of the files to damage. overlap: whether faults of
-    the scenario overlap.
-    """
+    """One fault on certain nodes."""
 
     number: int
+    """Identifies the fault within the test."""
     nodes: tuple[int, ...]
     seconds: float
     recovery_s: float
+    """The scenario's `recovery_seconds`."""
     rng: random.Random
     target: ChaosTarget
     observer: ClusterObserver
     interrupted: asyncio.Event
+    """Is set when all faults must end at once."""
     amount: float | None
+    """The strength of the fault, if the scenario sets it."""
     files: str
+    """The pattern of the files that may be damaged."""
     overlap: bool
+    """Whether the faults of the scenario overlap."""
     damage: ReplicaDamage | None
     recorder: HistoryRecorder
     failover: FailoverCheck | None = None
@@ -56,7 +57,7 @@ class Injection:
     async def read_topic(self, timeout_s: float) -> None:
         """Let a new consumer read the test's topic from its start. It must receive records every `timeout_s`."""
         name, topic, partitions = f"reader-{self.number}", self.observer.topic, len(self.observer.layouts)
-        setup = ClientSetup("grpc", self.target.grpc, topic, partitions, "", name, self.target.sockets, {}, 0)
+        setup = ClientSetup("grpc", self.target.grpc, topic, partitions, seed=name, sockets=self.target.sockets)
         try:
             await RecordedConsumer(name, setup, ClientProgress(), self.recorder).read_to_end(timeout_s)
         except TimeoutError:
@@ -76,18 +77,17 @@ class Injection:
 
 
 class FaultKind:
-    """A kind of fault.
-
-    actions: what the target must be able to perform. is_exclusive: the fault needs a healthy cluster and does not
-    overlap with others, because no cluster is expected to survive that. overlaps_itself: two faults of this kind
-    may be active at once. affects_all: its role is always "all".
-    """
+    """A kind of fault, with the conditions under which the nemesis may inject it."""
 
     actions: tuple[str, ...] = ()
+    """What the target must be able to perform."""
     needs_own_cluster = False
     is_exclusive = False
+    """The fault needs a healthy cluster and overlaps with no other, because no cluster is expected to survive that."""
     overlaps_itself = True
+    """Two faults of this kind may be active at once."""
     affects_all = False
+    """The role of the fault is always "all"."""
     extends_test = False
     """The schedule of the other faults stands still until this exclusive fault has ended."""
     can_wait_for_failover = False

@@ -20,7 +20,7 @@ class NewAddress(FaultKind):
             await injection.target.perform("start", node)
         await injection.observer.wait_until_healthy(injection.recovery_s)
         after = await _member_addresses(injection)
-        moved = [after[each] for each in injection.nodes if each in after and after[each] != before.get(each)]
+        moved = [after[node] for node in injection.nodes if node in after and after[node] != before.get(node)]
         return f"the quorum has the new addresses {', '.join(moved)}" if len(moved) == len(injection.nodes) else ""
 
 
@@ -36,11 +36,11 @@ class LoseMajority(FaultKind):
     async def apply_fault(self, injection: Injection) -> str:
         target, owned = injection.target, injection.owned
         survivor = injection.rng.choice(injection.nodes)
-        lost = [each for each in injection.nodes if each != survivor]
+        lost = [node for node in injection.nodes if node != survivor]
         owned.damaged.update(lost)
         try:
             await injection.perform("kill")
-            files = sum(len(owned.file_sizes(each)) for each in lost)
+            files = sum(len(owned.file_sizes(node)) for node in lost)
             for node in lost:
                 await owned.erase_data(node)
                 await target.perform("start", node)
@@ -57,7 +57,9 @@ async def _member_addresses(injection: Injection) -> dict[int, str]:
     """Return the addresses in the quorum's log; none if it has no leader."""
     admin = Admin(injection.target.grpc)
     try:
-        return {each.node_id: f"{each.host}:{each.port}" for each in (await admin.describe_quorum()).replicas}
+        return {
+            replica.node_id: f"{replica.host}:{replica.port}" for replica in (await admin.describe_quorum()).replicas
+        }
     except ClientError:
         return {}
     finally:

@@ -34,8 +34,11 @@ class Nemesis:
         first_number: int = 0,
         clients: WorkloadClients | None = None,
     ) -> None:
-        """first_number: of its faults, if another nemesis has worked on the target before. clients: those that a fault
-        with `until_failover` waits for.
+        """Prepare to inject faults.
+
+        Args:
+            first_number: The number of the first fault, if another nemesis has worked on the target before.
+            clients: The clients that a fault with `until_failover` waits for.
         """
         self._producers, self._readers = (clients.producers, clients.readers) if clients else ({}, {})
         self._first_number = first_number
@@ -73,7 +76,7 @@ class Nemesis:
             await self._wait_until(began + fault.at)
             due, rng = self._recorder.now(), random.Random(fault.seed)
             is_exclusive = fault.is_exclusive or not self._scenario.overlap
-            if (is_exclusive or was_exclusive) and not await self._recovers():
+            if (is_exclusive or was_exclusive) and not await self._wait_for_recovery():
                 return
             was_exclusive = is_exclusive
             await self._prepare(fault)
@@ -82,7 +85,7 @@ class Nemesis:
                 continue
             nodes = await self._choose_nodes(fault.role, rng)
             if not nodes:
-                if not await self._recovers():
+                if not await self._wait_for_recovery():
                     return
                 raise ChaosError(f"none of the nodes {self._target.ids} has the role {fault.role}")
             if self._interrupted.is_set():
@@ -92,11 +95,11 @@ class Nemesis:
                 continue
             self._start_fault(number, fault, nodes, rng)
             if fault.extends_test:
-                if not await self._recovers():
+                if not await self._wait_for_recovery():
                     return
                 began += self._recorder.now() - due
         await self._wait_until(began + self._scenario.seconds)
-        await self._recovers()
+        await self._wait_for_recovery()
 
     async def _prepare(self, fault: PlannedFault) -> None:
         if fault.lasting:
@@ -112,21 +115,22 @@ class Nemesis:
                 self._scenario, self._observer, self._recorder, producers=self._producers, readers=self._readers
             )
         injection = Injection(
-            number,
-            nodes,
-            fault.seconds,
-            self._recovery_s,
-            rng,
-            self._target,
-            self._observer,
-            self._interrupted,
-            fault.amount,
-            fault.files or "*",
-            self._scenario.overlap,
-            fault.damage,
-            self._recorder,
-            failover,
+            number=number,
+            nodes=nodes,
+            seconds=fault.seconds,
+            recovery_s=self._recovery_s,
+            rng=rng,
+            target=self._target,
+            observer=self._observer,
+            interrupted=self._interrupted,
+            amount=fault.amount,
+            files=fault.files or "*",
+            overlap=self._scenario.overlap,
+            damage=fault.damage,
+            recorder=self._recorder,
+            failover=failover,
         )
+        # A TaskGroup would cancel the fault half done. `_wait_for_active` awaits the task and raises its error.
         self._active.append(asyncio.get_running_loop().create_task(self._inject(fault, injection)))
 
     def _warn_of_dedicated_controller(self) -> None:
@@ -177,8 +181,11 @@ class Nemesis:
         while self._active:
             self._active.pop().result()
 
-    async def _recovers(self) -> bool:
-        """Wait until all faults have ended and the cluster is healthy. Returns whether more faults may follow."""
+    async def _wait_for_recovery(self) -> bool:
+        """Wait until all faults have ended and the cluster is healthy, or record a violation.
+
+        Returns whether more faults may follow.
+        """
         await self._wait_for_active()
         if self._interrupted.is_set():
             # A hook has failed, so the cluster is not to blame for a missing node.

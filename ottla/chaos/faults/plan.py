@@ -43,14 +43,14 @@ class PlannedFault(NamedTuple):
     def as_rule(self) -> FaultRule:
         """Return the rule that plans exactly this fault."""
         return FaultRule(
-            (self.kind,),
-            (self.role,),
-            self.seconds,
-            self.at,
-            self.seed,
-            self.amount,
-            self.files,
-            self.damage,
+            kinds=(self.kind,),
+            roles=(self.role,),
+            seconds=self.seconds,
+            at=self.at,
+            seed=self.seed,
+            amount=self.amount,
+            files=self.files,
+            damage=self.damage,
             lasting=self.lasting,
             until_failover=self.until_failover,
         )
@@ -78,16 +78,16 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         own_seed = rng.randrange(10**6) if rule.seed is None else rule.seed
         role = "all" if KINDS[kind].affects_all else role
         return PlannedFault(
-            round(at, 3),
-            kind,
-            role,
-            seconds,
-            own_seed,
-            rule.amount,
-            rule.files,
-            rule.damage,
-            rule.lasting,
-            rule.until_failover,
+            at=round(at, 3),
+            kind=kind,
+            role=role,
+            seconds=seconds,
+            seed=own_seed,
+            amount=rule.amount,
+            files=rule.files,
+            damage=rule.damage,
+            lasting=rule.lasting,
+            until_failover=rule.until_failover,
         )
 
     plan = [planned(rule.at, rule, kind, role) for rule, kind, role in choices if rule.at is not None and not rule.once]
@@ -95,13 +95,13 @@ def plan_faults(scenario: ChaosScenario, seed: int) -> list[PlannedFault]:
         if rule.once:
             at = rng.uniform(0, 0.9 * scenario.seconds) if rule.at is None else rule.at
             plan.append(planned(at, rule, rng.choice(rule.kinds), rng.choice(rule.roles)))
-    repeated = [each for each in choices if each[0].at is None and not each[0].once]
+    repeated = [choice for choice in choices if choice[0].at is None and not choice[0].once]
     at, remaining = FIRST_AT_S, repeated[:0]
     while repeated and at < scenario.seconds:
         remaining = remaining or rng.sample(repeated, len(repeated))
         plan.append(planned(at, *remaining.pop()))
         at += rng.expovariate(1 / scenario.fault_every) if scenario.overlap else scenario.fault_every
-    return sorted((each for each in plan if each.at < scenario.seconds), key=lambda each: each[:5])
+    return sorted((fault for fault in plan if fault.at < scenario.seconds), key=lambda fault: fault[:5])
 
 
 def count_in_time(plan: Sequence[PlannedFault], scenario: ChaosScenario) -> int:

@@ -28,9 +28,10 @@ FIELDS = {"base offset": (6, 8), "length": (10, 12), "leader epoch": (14, 16), "
 
 
 class StoredBatch(NamedTuple):
-    """A batch in a segment. path: relative to the data directory."""
+    """A batch in a segment."""
 
     path: str
+    """The segment's path, relative to the data directory."""
     position: int
     base_offset: int
     content: bytes
@@ -123,7 +124,7 @@ class _Replica:
         return contents
 
     async def damage(self, damage: ReplicaDamage, earlier_files: dict[str, bytes]) -> str:
-        """Damage the replica. earlier_files: for a rollback. Returns what was changed, "" for nothing."""
+        """Damage the replica; a rollback restores `earlier_files`. Returns what was changed, "" for nothing."""
         files, rng = await self.files(), self._injection.rng
         if not (batches := stored_batches(files)):
             return ""
@@ -159,8 +160,8 @@ class _Replica:
         topic, _, number = self.folder.rpartition("-")
         if topic != self._injection.observer.topic:
             return []
-        other = next(node for node in self._injection.observer.layouts[int(number)].replicas if node != self.node)
-        expected = stored_batches(await _Replica(self._injection, other, self.folder).files())
+        peer = next(node for node in self._injection.observer.layouts[int(number)].replicas if node != self.node)
+        expected = stored_batches(await _Replica(self._injection, peer, self.folder).files())
         files = await self.files()
         lost = self._before_damage - {batch.content for batch in stored_batches(files)}
         # Tiered storage deletes old segments.

@@ -1,1 +1,1 @@
-"""Presents a verdict to people and to CI systems."""
+"""Presents a verdict to people and to CI systems. Start with `files.py`."""

@@ -34,7 +34,7 @@ def _junit(history: History, verdict: Verdict) -> Element:
     suite = add_element(root, "testsuite", name=name, time=history.end)
     for check, count in verdict.checks.items():
         case = add_element(suite, "testcase", classname=name, name=check)
-        texts = [each.text for each in verdict.anomalies if each.name == check]
+        texts = [anomaly.text for anomaly in verdict.anomalies if anomaly.name == check]
         if count is None:
             add_element(case, "skipped", message="not exercised")
         elif count:

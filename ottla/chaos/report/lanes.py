@@ -13,13 +13,15 @@ STATES = dict.fromkeys(DOWN, "down") | dict.fromkeys(PARTITIONED, "partitioned")
 
 
 class LaneBar(NamedTuple):
-    """A period in one state. texts: the first that fits is written on the bar. title: its tooltip."""
+    """A period in one state."""
 
     start: float
     end: float
     css: str
     texts: tuple[str, ...]
+    """The first that fits is written on the bar."""
     title: str
+    """The bar's tooltip."""
 
 
 def state_bars(history: History, node: int) -> Iterator[LaneBar]:
@@ -33,21 +35,21 @@ def state_bars(history: History, node: int) -> Iterator[LaneBar]:
 def controller_bars(history: History, node: int) -> Iterator[LaneBar]:
     """Return the terms of a node. A term ends when the node goes down, and is interrupted while it is paused."""
     terms, stops = history.of_type(ControllerObserved), _stops(history, node)
-    for each, until in zip(terms, _ends(history, terms), strict=True):
-        if each.node == node:
-            deaths = [fault.start for fault in stops if fault.kind in DOWN and fault.start >= each.time]
-            texts, title = (f"term {each.term}", str(each.term)), f"controller in term {each.term}"
-            yield from _while_running(LaneBar(each.time, min([until, *deaths]), "leads", texts, title), stops)
+    for term, until in zip(terms, _ends(history, terms), strict=True):
+        if term.node == node:
+            deaths = [fault.start for fault in stops if fault.kind in DOWN and fault.start >= term.time]
+            texts, title = (f"term {term.term}", str(term.term)), f"controller in term {term.term}"
+            yield from _while_running(LaneBar(term.time, min([until, *deaths]), "leads", texts, title), stops)
 
 
 def leader_bars(history: History, node: int) -> Iterator[LaneBar]:
     """Return the periods in which a node ran and led partitions, with their numbers."""
     observed, led, bars = history.of_type(PartitionObserved), set[int](), list[LaneBar]()
-    for each, end in zip(observed, _ends(history, observed), strict=True):
-        led = led | {each.partition} if each.leader == node else led - {each.partition}
+    for state, end in zip(observed, _ends(history, observed), strict=True):
+        led = led | {state.partition} if state.leader == node else led - {state.partition}
         if led:
             numbers = ", ".join(map(str, sorted(led)))
-            bars.append(LaneBar(each.time, end, "leads", (numbers,), f"leader of partitions {numbers}"))
+            bars.append(LaneBar(state.time, end, "leads", (numbers,), f"leader of partitions {numbers}"))
     stops = _stops(history, node)
     for bar in _merged(bars):
         yield from _while_running(bar, stops)
@@ -55,7 +57,7 @@ def leader_bars(history: History, node: int) -> Iterator[LaneBar]:
 
 def replica_bars(history: History, partition: int) -> dict[int, list[LaneBar]]:
     """Return for each node when the metadata showed it as the leader of a partition, in its ISR, or out of it."""
-    states = [each for each in history.of_type(PartitionObserved) if each.partition == partition]
+    states = [state for state in history.of_type(PartitionObserved) if state.partition == partition]
     bars: dict[int, list[LaneBar]] = {}
     for state, end in zip(states, _ends(history, states), strict=True):
         for node in state.replicas:
@@ -66,16 +68,16 @@ def replica_bars(history: History, partition: int) -> dict[int, list[LaneBar]]:
             else:
                 css, texts = ("up", ("in ISR", "in")) if node in state.isr else ("hurt", ("out of ISR", "out"))
             bars.setdefault(node, []).append(LaneBar(state.time, end, css, texts, f"node {node}: {texts[0]}"))
-    return {node: _merged(each) for node, each in sorted(bars.items())}
+    return {node: _merged(node_bars) for node, node_bars in sorted(bars.items())}
 
 
 def _ends(history: History, events: Sequence[ControllerObserved | PartitionObserved]) -> list[float]:
     """Return the time at which each event was replaced by the next."""
-    return [*(each.time for each in events), history.end][1:]
+    return [*(event.time for event in events), history.end][1:]
 
 
 def _stops(history: History, node: int) -> list[FaultInjected]:
-    return [each for each in history.faults if node in each.nodes and STATES.get(each.kind) in ("down", "paused")]
+    return [fault for fault in history.faults if node in fault.nodes and STATES.get(fault.kind) in ("down", "paused")]
 
 
 def _while_running(bar: LaneBar, stops: Sequence[FaultInjected]) -> Iterator[LaneBar]:

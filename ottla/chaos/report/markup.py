@@ -7,7 +7,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0b-\x1f]")
 
 
 def add_element(parent: Element, tag: str, text: object = "", css: str = "", **attributes: str | float) -> Element:
-    """Append an element and return it. css: its classes."""
+    """Append an element with the classes in `css`, and return it."""
     values = {
         name: _CONTROL.sub("?", value) if isinstance(value, str) else f"{round(value, 1):g}"
         for name, value in attributes.items()

@@ -94,17 +94,17 @@ class ReportPage:
         if self._verdict.anomalies:
             add_element(self._body, "h2", "Anomalies")
         name = ""
-        for number, each in enumerate(self._verdict.anomalies, 1):
-            if is_first := each.name != name:
-                name = each.name
+        for number, anomaly in enumerate(self._verdict.anomalies, 1):
+            if is_first := anomaly.name != name:
+                name = anomaly.name
                 add_element(self._body, "h3", f"{name}: {self._verdict.checks[name]:,} found")
             details = add_element(self._body, "details")
             if is_first:
                 details.set("open", "")
             summary = add_element(details, "summary")
-            add_element(summary, "a", f"{each.time:.3f} s", href=f"#anomaly-{number}").tail = f" {each.text}"
-            if each.proof:
-                add_element(details, "pre", encode_events(each.proof).decode())
+            add_element(summary, "a", f"{anomaly.time:.3f} s", href=f"#anomaly-{number}").tail = f" {anomaly.text}"
+            if anomaly.proof:
+                add_element(details, "pre", encode_events(anomaly.proof).decode())
 
     def _anchor(self, fault: FaultInjected) -> _Anchor:
         number = self._verdict.faults.index(fault) + 1
@@ -119,12 +119,12 @@ class ReportPage:
         _add_rows(self._body, columns, rows)
 
     def _add_faults(self) -> None:
-        gaps = [gap for each in self._verdict.downtime for gap in each.gaps]
+        gaps = [gap for client in self._verdict.downtime for gap in client.gaps]
         # Of equal gaps the first is kept, as in the verdict.
         longest = {gap.fault: gap for gap in sorted(gaps, key=_length, reverse=True)[::-1]}
         scale = BAR_WIDTH / (_length(self._verdict.longest_gap) or 1.0)
         rows = []
-        for fault in sorted(self._verdict.faults, key=lambda each: -_length(longest.get(each))):
+        for fault in sorted(self._verdict.faults, key=lambda fault: -_length(longest.get(fault))):
             victim: tuple[object, ...] = ("none", "", "")
             if gap := longest.get(fault):
                 bar = _CellBar(0, gap.seconds * scale, BAR_WIDTH, "down")
@@ -141,10 +141,10 @@ class ReportPage:
 
     def _add_clients(self) -> None:
         rows = []
-        for each in self._verdict.downtime:
-            gap = max(each.gaps, key=_length, default=None)
+        for client in self._verdict.downtime:
+            gap = max(client.gaps, key=_length, default=None)
             worst = (_seconds(gap.seconds), self._anchor(gap.fault) if gap.fault else "no fault") if gap else ("", "")
-            rows.append((each.client, each.partition, f"{each.records:,}", f"{each.availability:.2%}", *worst))
+            rows.append((client.client, client.partition, f"{client.records:,}", f"{client.availability:.2%}", *worst))
         note = "A producer is down while it waits and gets no ack; a reader is down while sent records do not arrive."
         columns = "client", "partition", "records after warm-up", "availability", "longest downtime", "after"
         self._add_table("Downtime of each client", note, columns, rows)
@@ -168,23 +168,26 @@ class ReportPage:
             "begin with a send shortly before the fault."
         )
         self._add_heading("Failovers", note if failovers else "No fault changed the controller or a leader.")
-        opened = {each.fault for each in sorted(failovers, key=lambda each: -_length(each.gap))[:OPEN_FAILOVERS]}
-        for each in failovers:
-            self._add_failover(each, is_open=each.fault in opened)
+        opened = {
+            failover.fault
+            for failover in sorted(failovers, key=lambda failover: -_length(failover.gap))[:OPEN_FAILOVERS]
+        }
+        for failover in failovers:
+            self._add_failover(failover, is_open=failover.fault in opened)
         if changes := finder.changes_without_fault():
             details = _add_details(self._body, f"Changes without a fault: {len(changes):,}")
-            _add_rows(details, ("seen at", "change"), [(_seconds(each.time), each) for each in changes])
+            _add_rows(details, ("seen at", "change"), [(_seconds(change.time), change) for change in changes])
 
     def _add_failover(self, failover: Failover, *, is_open: bool) -> None:
         fault, anchor = failover.fault, self._anchor(failover.fault)
         details = add_element(self._body, "details", css="failover")
         if is_open:
             details.set("open", "")
-        roles = sorted({"controller" if each.partition is None else "leader" for each in failover.changes})
+        roles = sorted({"controller" if change.partition is None else "leader" for change in failover.changes})
         gap = f"gap in acks {_seconds(failover.gap.seconds)}" if failover.gap else "no gap in acks"
         link = add_element(add_element(details, "summary"), "a", anchor.text, href=anchor.href)
         link.tail = f": new {' and '.join(roles)}, {gap}"
-        ends = [self._history.end if each.end is None else each.end for each in failover.phases]
+        ends = [self._history.end if phase.end is None else phase.end for phase in failover.phases]
         scale = PHASES_WIDTH / (max(ends) - fault.start or 1.0)
         rows = []
         for phase, end in zip(failover.phases, ends, strict=True):
@@ -196,16 +199,16 @@ class ReportPage:
 
     def _add_isr_changes(self) -> None:
         rows, before = [], dict[int, set[int]]()
-        for each in self._history.of_type(PartitionObserved):
-            isr = set(each.isr)
-            if (old := before.get(each.partition, isr)) != isr:
+        for state in self._history.of_type(PartitionObserved):
+            isr = set(state.isr)
+            if (old := before.get(state.partition, isr)) != isr:
                 moves = [f"node {node} {'joined' if node in isr else 'left'}" for node in sorted(old ^ isr)]
                 members, leader = (
                     ", ".join(map(str, sorted(isr))) or "empty",
-                    "none" if each.leader < 0 else each.leader,
+                    "none" if state.leader < 0 else state.leader,
                 )
-                rows.append((_seconds(each.time), each.partition, ", ".join(moves), members, leader, each.epoch))
-            before[each.partition] = isr
+                rows.append((_seconds(state.time), state.partition, ", ".join(moves), members, leader, state.epoch))
+            before[state.partition] = isr
         note = "The ISR is the set of a partition's in-sync replicas. The time line has a row for each replica."
         self._add_heading("ISR changes", note if rows else "The test saw no change of the in-sync replicas.")
         if rows:
@@ -222,7 +225,7 @@ class ReportPage:
 
     def _add_setup(self) -> None:
         run, facts = self._history.run, dict(self._history.run.environment)
-        if loads := [each.load for each in self._history.of_type(HostObserved)]:
+        if loads := [sample.load for sample in self._history.of_type(HostObserved)]:
             facts["load per core"] = f"{min(loads):.1f} to {max(loads):.1f}"
         note = "A seed repeats the plan of faults. Only the simulator also repeats the timing."
         self._add_table("Setup", note, (), facts.items())
@@ -243,8 +246,8 @@ def _add_rows(parent: Element, columns: Sequence[str], rows: Iterable[Sequence[o
             if isinstance(cell, _Anchor):
                 add_element(add_element(line, "td"), "a", cell.text, href=cell.href)
             elif isinstance(cell, _CellBar):
-                picture = add_element(add_element(line, "td"), "svg", width=cell.width, height=10)
-                add_element(picture, "rect", css=cell.css, x=cell.start, width=max(cell.end - cell.start, 1), height=10)
+                svg = add_element(add_element(line, "td"), "svg", width=cell.width, height=10)
+                add_element(svg, "rect", css=cell.css, x=cell.start, width=max(cell.end - cell.start, 1), height=10)
             else:
                 add_element(line, "th" if row is columns else "td", cell)
 

@@ -12,7 +12,7 @@ from ottla.chaos.report.lanes import LaneBar, controller_bars, leader_bars, repl
 from ottla.chaos.report.legend import PATTERNS
 from ottla.chaos.report.markup import add_element
 
-WIDTH_MIN, WIDTH_MAX, WIDTH_A_FAULT = 930, 60_000, 70
+WIDTH_MIN, WIDTH_MAX, WIDTH_PER_FAULT = 930, 60_000, 70
 LABELS_WIDTH, NOTE_WIDTH = 210, 190
 ROW, CHART, CHARACTER = 16, 70, 6.2
 BUCKET_WIDTH = 5
@@ -26,7 +26,7 @@ class TimelineDrawing:
     def __init__(self, parent: Element, history: History, verdict: Verdict) -> None:
         self._history = history
         self._verdict = verdict
-        self._width = min(max(WIDTH_MIN, WIDTH_A_FAULT * len(verdict.faults)), WIDTH_MAX)
+        self._width = min(max(WIDTH_MIN, WIDTH_PER_FAULT * len(verdict.faults)), WIDTH_MAX)
         self._scale = self._width / max(history.end, 1.0)
         frame = add_element(parent, "div", css="timeline")
         self._labels = add_element(frame, "svg", width=LABELS_WIDTH)
@@ -42,8 +42,8 @@ class TimelineDrawing:
         self._draw_charts()
         self._draw_partitions()
         self._draw_axis()
-        for picture in (self._labels, self._plot):
-            picture.set("height", f"{self._y:g}")
+        for svg in (self._labels, self._plot):
+            svg.set("height", f"{self._y:g}")
 
     def _label(self, text: str, css: str = "") -> None:
         add_element(self._labels, "text", text, css, x=0 if css == "heading" else 10, y=self._y + 11)
@@ -55,7 +55,7 @@ class TimelineDrawing:
             shape = add_element(self._plot, "rect", css=bar.css, x=x, y=self._y, width=width, height=ROW - 2)
             add_element(shape, "title", f"{bar.title} ({bar.start:.2f} to {bar.end:.2f} s)")
             room = width - PATTERN_WIDTH_MIN * (bar.css in PATTERNS)
-            if text := next((each for each in bar.texts if len(each) * CHARACTER < room), ""):
+            if text := next((text for text in bar.texts if len(text) * CHARACTER < room), ""):
                 if bar.css in PATTERNS:
                     length = len(text) * CHARACTER
                     add_element(self._plot, "rect", css="plate", x=x + 1, y=self._y + 2, width=length, height=ROW - 5)
@@ -84,12 +84,12 @@ class TimelineDrawing:
 
     def _draw_anomalies(self) -> None:
         """Draw a line for each, behind the bars, whose texts stay readable."""
-        for number, each in enumerate(self._verdict.anomalies, 1):
-            x = min(each.time * self._scale, self._width - 2)
+        for number, anomaly in enumerate(self._verdict.anomalies, 1):
+            x = min(anomaly.time * self._scale, self._width - 2)
             mark = add_element(
                 self._plot, "rect", css="anomaly", id=f"anomaly-{number}", x=x, y=self._y, width=2, height="100%"
             )
-            add_element(mark, "title", f"{each.name}: {each.text}")
+            add_element(mark, "title", f"{anomaly.name}: {anomaly.text}")
         if self._verdict.anomalies:
             self._draw_row("anomalies", (), "heading")
 
@@ -107,12 +107,12 @@ class TimelineDrawing:
         for send in self._history.of_type(SendOp):
             if send.status == "ok":
                 latencies[int(send.time / bucket_s)].append(1000 * (send.time - send.start))
-        slowest = [((n + 0.5) * bucket_s, max(each)) for n, each in sorted(latencies.items())]
+        slowest = [((n + 0.5) * bucket_s, max(bucket)) for n, bucket in sorted(latencies.items())]
         rates = [((n + 0.5) * bucket_s, len(latencies[n]) / bucket_s) for n in range(self._width // BUCKET_WIDTH)]
         self._draw_chart("acks per second", rates, is_logarithmic=False)
         self._draw_chart("slowest ack, ms", slowest, is_logarithmic=True)
         if samples := self._history.of_type(HostObserved):
-            stalls = [(each.time, 1000 * each.stall) for each in samples]
+            stalls = [(sample.time, 1000 * sample.stall) for sample in samples]
             self._draw_chart("stalls of the host, ms", stalls, is_logarithmic=True)
 
     def _draw_chart(self, title: str, points: Sequence[tuple[float, float]], *, is_logarithmic: bool) -> None:
@@ -124,7 +124,7 @@ class TimelineDrawing:
         def y_of(value: float) -> float:
             return bottom - CHART * (math.log10(max(value, 1)) / decades if is_logarithmic else value / highest)
 
-        for value in [10**each for each in range(decades + 1)] if is_logarithmic else (0, highest / 2, highest):
+        for value in [10**power for power in range(decades + 1)] if is_logarithmic else (0, highest / 2, highest):
             add_element(self._plot, "line", x2=self._width, y1=y_of(value), y2=y_of(value))
             add_element(self._labels, "text", f"{value:,.0f}", "faint right", x=LABELS_WIDTH - 6, y=y_of(value) + 4)
         line = " ".join(f"{time * self._scale:.0f},{y_of(value):.0f}" for time, value in points)
@@ -133,12 +133,12 @@ class TimelineDrawing:
 
     def _draw_partitions(self) -> None:
         downtime = self._verdict.downtime
-        for partition in sorted({each.partition for each in downtime}):
+        for partition in sorted({client.partition for client in downtime}):
             self._draw_row(f"partition {partition}", (), "heading")
             for node, bars in replica_bars(self._history, partition).items():
                 self._draw_row(f"replica on node {node}", bars, "faint")
             self._y += 4
-            for client in (each for each in downtime if each.partition == partition):
+            for client in (client for client in downtime if client.partition == partition):
                 self._draw_client(client)
             self._y += 8
 

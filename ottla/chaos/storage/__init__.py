@@ -1,1 +1,1 @@
-"""Clients and checks for compaction, retention, tiered storage and restores."""
+"""Clients and checks for compaction, retention, tiered storage and restores. Start with `workload.py`."""

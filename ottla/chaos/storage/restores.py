@@ -30,7 +30,7 @@ from ottla.errors import OttlaError
 from ottla.v1 import admin_pb2 as pb
 
 URL_KEY = "remote.storage.url"
-LIMIT_S = 90.0
+TIMEOUT_S = 90.0
 NO_MORE_BACKUPS = {"backup.interval.ms": "100000000", "backup.retention.ms": "100000000"}
 FAULT_OF_RESTORE = FaultRule(("power-cut", "lose-data", "pause"), seconds=1.5, once=True)
 
@@ -46,7 +46,7 @@ class RestoreCheck:
         storage: StorageClients,
         recorder: HistoryRecorder,
     ) -> None:
-        """Raises ChaosError."""
+        """Check that the scenario has an object store. Raises ChaosError."""
         if not scenario.node_config.get(URL_KEY):
             raise ChaosError(f"`restores` needs backups: set {URL_KEY} in node_config, for example to s3://bucket")
         self._scenario = scenario
@@ -74,10 +74,10 @@ class RestoreCheck:
                 self._report(f"the backup does not work after the faults: {error!r}")
 
     async def _repaired_point(self, admin: Admin) -> pb.RestorePoint:
-        """The store loses only uploads, so the disks must still have every record that it lacks."""
-        async with asyncio.timeout(LIMIT_S):
+        """Wait for an intact restore point. The store loses only uploads, so the disks must have what it lacks."""
+        async with asyncio.timeout(TIMEOUT_S):
             while True:
-                point = await admin.create_restore_point(LIMIT_S)
+                point = await admin.create_restore_point(TIMEOUT_S)
                 is_intact, status = await self._is_intact(admin, point), await admin.backup_status()
                 for loss in status.losses:
                     self._report(f"a last copy was deleted: {loss.description}")
@@ -89,8 +89,9 @@ class RestoreCheck:
 
     async def _is_intact(self, admin: Admin, point: pb.RestorePoint) -> bool:
         problems = await admin.verify_restore_point(point.key)
-        for problem in () if self._source.cluster.stores.originals else problems:
-            self._report(f"{point.key} is damaged: {problem}")
+        if not self._source.cluster.stores.originals:
+            for problem in problems:
+                self._report(f"{point.key} is damaged: {problem}")
         return not problems
 
     async def check_restores(self) -> None:
@@ -107,7 +108,7 @@ class RestoreCheck:
         ]
         points = self._rng.sample(complete, min(len(complete), self._source.cluster.options.restores))
         for number, point in enumerate(points, self._rng.randrange(2)):
-            # A task has its own context, in which clients connect to the new cluster.
+            # The task is awaited at once. It only provides a context in which clients connect to the new cluster.
             await asyncio.get_running_loop().create_task(self._check_restore(point, 3 if number % 2 else 1))
 
     def _wall_ms(self, time: float) -> float:
@@ -136,7 +137,7 @@ class RestoreCheck:
         try:
             async with asyncio.TaskGroup() as tasks, Admin(target.grpc) as admin:
                 watchers = tasks.create_task(target.watch(recorder)), tasks.create_task(observer.run())
-                await wait_while(lambda: not all(map(target.has_joined, target.ids)), LIMIT_S, recorder)
+                await wait_while(lambda: not all(map(target.has_joined, target.ids)), TIMEOUT_S, recorder)
                 reply = await admin.restore(url, cluster_id=point.cluster_id, at_ms=point.time_ms)
                 assert reply.restore_point.key == point.key, (reply, point)
                 await Nemesis(scenario, target, observer, recorder).inject_faults(plan_faults(scenario, seed))
@@ -155,7 +156,7 @@ class RestoreCheck:
         # A restore point has the time of the controller's clock. The last one was written after all faults.
         has_wrong_time = any(fault.kind.startswith("clock-") for fault in history.faults)
         time_ms = -math.inf if has_wrong_time and point.key != self._last_key else point.time_ms
-        async for problem in self._storage.problems(bootstrap, time_ms, LIMIT_S):
+        async for problem in self._storage.problems(bootstrap, time_ms, TIMEOUT_S):
             yield problem
         for partition in range(self._scenario.workload.partitions):
             if problem := await self._workload_problem(bootstrap, history, partition, time_ms):
@@ -164,7 +165,7 @@ class RestoreCheck:
             yield problem
 
     async def _workload_problem(self, bootstrap: str, history: History, partition: int, time_ms: float) -> str:
-        content = await read_partition(bootstrap, self._topic, partition, LIMIT_S)
+        content = await read_partition(bootstrap, self._topic, partition, TIMEOUT_S)
         restored = {offset: (value or b"").decode() for offset, (_, value) in content.entries.items()}
         polled = (record for poll in history.of_type(PollOp) for record in poll.records if record[0] == partition)
         original = {offset: value for _, offset, value in polled}
@@ -181,7 +182,7 @@ class RestoreCheck:
         if self._scenario.transactions is None:
             return ""
         partitions = TransactionTopics(self._topic, len(self._scenario.transactions.processors)).partitions
-        contents = {where: await read_partition(bootstrap, *where, LIMIT_S) for where in partitions}
+        contents = {partition: await read_partition(bootstrap, *partition, TIMEOUT_S) for partition in partitions}
         for transaction in history.of_type(TransactionOp):
             present = {_is_present(write, contents[write.topic, write.partition]) for write in transaction.writes} - {
                 None

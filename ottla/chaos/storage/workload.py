@@ -38,7 +38,7 @@ class StorageClients:
     def __init__(
         self, workload: StorageWorkload | None, target: ChaosTarget, prefix: str, seed: int, recorder: HistoryRecorder
     ) -> None:
-        """prefix: starts the names of the topics and the group."""
+        """Name the topics and the group, beginning with `prefix`."""
         self._workload = workload or StorageWorkload()
         self._target = target
         self._recorder = recorder
@@ -88,8 +88,8 @@ class StorageClients:
                 yield problem
         if self._chain:
             async with Admin(bootstrap) as admin:
-                where = TopicPartition(self._chain[0].name, 0)
-                commit = (await admin.group_offsets(self._group, [where]))[where]
+                partition = TopicPartition(self._chain[0].name, 0)
+                commit = (await admin.group_offsets(self._group, [partition]))[partition]
             ends = [contents[topic.name].end for topic in self._chain]
             for problem in _chain_problems(*ends, committed=commit.offset if commit else 0):
                 yield problem
@@ -100,7 +100,9 @@ class StorageClients:
 
     async def _steps(self, rate: float) -> AsyncIterator[int]:
         """Count with random pauses until the clients stop."""
-        for number in itertools.takewhile(lambda _: not self._stop.is_set(), itertools.count()):
+        for number in itertools.count():
+            if self._stop.is_set():
+                return
             yield number
             await asyncio.sleep(self._rng.uniform(0, 2 / rate))
 
@@ -142,11 +144,11 @@ class StorageClients:
 
     async def _read_record(self, consumer: Consumer, topic: WrittenTopic, offset: int) -> None:
         """Look up an acknowledged record by its time, and read it. Raises ClientError."""
-        where, written = TopicPartition(topic.name, 0), topic.records[offset]
-        by_time = (await consumer.offsets({where: written.timestamp_ms}))[where].offset
+        partition, written = TopicPartition(topic.name, 0), topic.records[offset]
+        by_time = (await consumer.offsets({partition: written.timestamp_ms}))[partition].offset
         if not 0 <= by_time <= offset and offset >= topic.start_max:
             self._report(f"the lookup of the time of record {offset} of {topic.name} returned the offset {by_time}")
-        consumer.assign([where], start=offset)
+        consumer.assign([partition], start=offset)
         try:
             for record in await consumer.poll(READ_S, max_records=1):
                 if (record.offset, (record.key, record.value)) != (offset, written.entry):

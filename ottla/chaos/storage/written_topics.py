@@ -82,12 +82,12 @@ class WrittenTopic:
 
 async def read_partition(bootstrap: str, topic: str, partition: int, timeout_s: float) -> Content:
     """Read the committed records of a partition. Raises TimeoutError, also if errors do not end."""
-    where, last_error = TopicPartition(topic, partition), ""
+    topic_partition, last_error = TopicPartition(topic, partition), ""
     try:
         async with asyncio.timeout(timeout_s):
             while True:
                 try:
-                    return await _read_once(bootstrap, where)
+                    return await _read_once(bootstrap, topic_partition)
                 except OttlaError as error:
                     # Retention may overtake a reader.
                     if not error.retriable and error.code != ErrorCode.OFFSET_OUT_OF_RANGE:
@@ -98,12 +98,12 @@ async def read_partition(bootstrap: str, topic: str, partition: int, timeout_s: 
         raise TimeoutError(f"{topic}-{partition} could not be read in {timeout_s:g} s{last_error}") from None
 
 
-async def _read_once(bootstrap: str, where: TopicPartition) -> Content:
+async def _read_once(bootstrap: str, partition: TopicPartition) -> Content:
     async with Consumer(bootstrap, auto_offset_reset="error") as consumer:
-        start = (await consumer.offsets({where: OffsetSpec.EARLIEST}))[where].offset
-        end = (await consumer.offsets({where: OffsetSpec.LATEST}))[where].offset
-        consumer.assign([where], start=start)
+        start = (await consumer.offsets({partition: OffsetSpec.EARLIEST}))[partition].offset
+        end = (await consumer.offsets({partition: OffsetSpec.LATEST}))[partition].offset
+        consumer.assign([partition], start=start)
         entries: dict[int, Entry] = {}
-        while (consumer.position(where) or 0) < end:
+        while (consumer.position(partition) or 0) < end:
             entries |= {record.offset: (record.key, record.value) for record in await consumer.poll(POLL_S)}
         return Content(start, end, entries)

@@ -30,7 +30,7 @@ class ClientProxy:
         self._servers.append(server)
         return f"{host}:{server.sockets[0].getsockname()[1]}"
 
-    async def stop_proxy(self) -> None:
+    async def close(self) -> None:
         """Stop listening, and end all connections."""
         for server in self._servers:
             server.close()

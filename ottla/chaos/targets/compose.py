@@ -44,9 +44,10 @@ class ComposeTarget(RunningTarget):
     watches: tuple[str, ...] = ("crash",)
 
     def __init__(self, command: str = "") -> None:
-        """Find the nodes. command: for the project, such as "docker compose"; empty in a container of the project.
+        """Find the nodes. Raises ChaosError.
 
-        Raises ChaosError.
+        Args:
+            command: Selects the project, such as "docker compose". It is empty in a container of the project.
         """
         with _docker_errors("the containers were not found"):
             self._api = _connect()

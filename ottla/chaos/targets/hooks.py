@@ -26,7 +26,7 @@ class HookTarget(RunningTarget):
     target_type: TargetType = "hooks"
 
     def __init__(self, kafka: str, hooks: Mapping[str, str], grpc: str = "") -> None:
-        """hooks: a shell command for each action; {node} and {host} stand for the broker. Raises ChaosError."""
+        """Take a shell command for each action, in which {node} and {host} stand for the broker. Raises ChaosError."""
         if unknown := sorted(hooks.keys() - ACTIONS[self.target_type]):
             raise ChaosError(f"there is no hook {unknown[0]!r}: use {', '.join(sorted(ACTIONS[self.target_type]))}")
         super().__init__(kafka, grpc)
@@ -54,14 +54,14 @@ class HookTarget(RunningTarget):
                 ) from None
             if code:
                 output.seek(0)
-                said = output.read(OUTPUT_MAX).decode(errors="replace").strip()
-                raise ChaosError(f"the hook `{command}` ended with code {code}: {said or 'no output'}")
+                text = output.read(OUTPUT_MAX).decode(errors="replace").strip()
+                raise ChaosError(f"the hook `{command}` ended with code {code}: {text or 'no output'}")
 
 
 def local_target(folder: Path) -> HookTarget:
     """Return the cluster that `ottla local up` has started in a directory. Raises LocalClusterError."""
     cluster = LocalCluster(folder)
-    program, where = shlex.quote(sys.executable), shlex.quote(str(cluster.folder))
+    program, directory = shlex.quote(sys.executable), shlex.quote(str(cluster.folder))
     actions = "kill", "stop", "start", "pause", "resume"
-    hooks = {each: f"{program} -m ottla local {each} {{node}} --dir {where}" for each in actions}
-    return HookTarget(",".join(each.kafka for each in cluster.nodes), hooks, cluster.bootstrap)
+    hooks = {action: f"{program} -m ottla local {action} {{node}} --dir {directory}" for action in actions}
+    return HookTarget(",".join(node.kafka for node in cluster.nodes), hooks, cluster.bootstrap)

@@ -40,16 +40,19 @@ CLIENTS = 0
 
 
 class Impairment(NamedTuple):
-    """A fault of a node, or of the link from it to `peer`.
-
-    amount: seconds (delay, slow-sync, jump), a probability (reset, failing-io), bytes per second (throttle) or a factor
-    (drift).
-    """
+    """A fault of a node, or of the link from it to `peer`."""
 
     kind: ImpairmentKind
     node: int
     peer: int = 0
     amount: float = 1.0
+    """The strength. Its unit depends on the kind:
+
+    - seconds for delay, slow-sync and jump;
+    - a probability for reset and failing-io;
+    - bytes per second for throttle;
+    - a factor for drift.
+    """
 
 
 class Impairments(Links):
@@ -66,20 +69,20 @@ class Impairments(Links):
 
     def set_fault(self, fault: int, impairments: Sequence[Impairment]) -> None:
         """Replace the impairments of the fault with this number."""
-        for each in self._by_fault.pop(fault, ()):
-            if each.kind == "cut":
-                self.heal(each.node, each.peer)
-        for each in impairments:
-            if each.kind == "cut":
-                self.cut(each.node, each.peer)
-            elif each.kind == "half-open":
-                self._half_open_s[each.node, each.peer] = asyncio.get_running_loop().time()
+        for impairment in self._by_fault.pop(fault, ()):
+            if impairment.kind == "cut":
+                self.heal(impairment.node, impairment.peer)
+        for impairment in impairments:
+            if impairment.kind == "cut":
+                self.cut(impairment.node, impairment.peer)
+            elif impairment.kind == "half-open":
+                self._half_open_s[impairment.node, impairment.peer] = asyncio.get_running_loop().time()
         if impairments:
             self._by_fault[fault] = impairments
         self._by_place = {}
         for number, active in self._by_fault.items():
-            for each in active:
-                self._by_place.setdefault(each[:3], []).append((number, each.amount))
+            for impairment in active:
+                self._by_place.setdefault(impairment[:3], []).append((number, impairment.amount))
         self._impaired_links = {(node, peer) for _, node, peer in self._by_place}
 
     def amount(self, kind: ImpairmentKind, node: int, peer: int = 0) -> float:
@@ -157,12 +160,12 @@ class ImpairedDisk:
 
     async def sync(self, files: Sequence["_ImpairedFile"]) -> None:
         # Call the disk first: it must get the files before their owner can close them.
-        await self._disk.sync([each.file for each in files])
+        await self._disk.sync([file.file for file in files])
         try:
             await self._impair_sync()
         except OSError:
-            for each in files:
-                self.on_failed_sync.run(each.file.path)
+            for file in files:
+                self.on_failed_sync.run(file.file.path)
             raise
 
     async def write_out(self, file: "_ImpairedFile") -> None:

@@ -58,9 +58,9 @@ class KafkaTargetAdmin(KafkaClient):
         # The controller in Apache Kafka's Metadata response is a random broker.
         log = describe_quorum.TopicData(topic_name="__cluster_metadata", partitions=(describe_quorum.PartitionData(),))
         request = describe_quorum.DescribeQuorumRequest(topics=(log,))
-        found = await self.call(node, request, describe_quorum.DescribeQuorumResponse, 0)
-        raise_for_code(found.error_code, None, "the metadata quorum")
-        quorum = found.topics[0].partitions[0]
+        response = await self.call(node, request, describe_quorum.DescribeQuorumResponse, 0)
+        raise_for_code(response.error_code, None, "the metadata quorum")
+        quorum = response.topics[0].partitions[0]
         raise_for_code(quorum.error_code, None, "the metadata quorum")
         return quorum.leader_id, quorum.leader_epoch
 
@@ -88,18 +88,18 @@ class KafkaTargetAdmin(KafkaClient):
             name=topic, num_partitions=partitions, replication_factor=replicas, configs=configs
         )
         request = create_topics.CreateTopicsRequest(topics=(new,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._call_any(request, create_topics.CreateTopicsResponse, 4)).topics
-        raise_for_code(found.error_code, found.error_message, f"topic {topic}")
+        (result,) = (await self._call_any(request, create_topics.CreateTopicsResponse, 4)).topics
+        raise_for_code(result.error_code, result.error_message, f"topic {topic}")
 
     async def delete_topic(self, topic: str) -> None:
         request = DeleteTopicsRequest(topic_names=(topic,), timeout_ms=CHANGE_TIMEOUT_MS)
-        (found,) = (await self._call_any(request, DeleteTopicsResponse, 3)).responses
-        raise_for_code(found.error_code, None, f"topic {topic}")
+        (result,) = (await self._call_any(request, DeleteTopicsResponse, 3)).responses
+        raise_for_code(result.error_code, None, f"topic {topic}")
 
     async def delete_group(self, group: str) -> None:
         node = await self.coordinator(await self._responding_node(), group)
-        (found,) = (await self.call(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
-        raise_for_code(found.error_code, None, f"group {group}")
+        (result,) = (await self.call(node, DeleteGroupsRequest(groups_names=(group,)), DeleteGroupsResponse, 1)).results
+        raise_for_code(result.error_code, None, f"group {group}")
 
     async def reassign(self, topic: str, partition: int, replicas: Sequence[int]) -> None:
         await self.alter_reassignment(await self._responding_node(), topic, partition, replicas)
@@ -110,5 +110,5 @@ class KafkaTargetAdmin(KafkaClient):
                 return node
         raise NoBrokerError(f"no broker responds at {', '.join(self.addresses.values())}")
 
-    async def _call_any(self, request: Request, response: type[R], version: int) -> R:
-        return await self.call(await self._responding_node(), request, response, version, CHANGE_TIMEOUT_MS / 1000)
+    async def _call_any(self, request: Request, response_type: type[R], version: int) -> R:
+        return await self.call(await self._responding_node(), request, response_type, version, CHANGE_TIMEOUT_MS / 1000)

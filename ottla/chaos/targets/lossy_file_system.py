@@ -9,7 +9,7 @@ from pathlib import Path
 
 from ottla.common.clock import real_time
 
-LIMIT_S = 150.0
+TIMEOUT_S = 150.0
 # EXT4_IOC_SHUTDOWN of the kernel's fs/ext4/ext4.h, and its flag: not even the journal's buffer is written out.
 SHUTDOWN = 0x8004587D
 NO_LOG_FLUSH = struct.pack("I", 2)
@@ -38,7 +38,7 @@ class LossyFileSystem:
         _run("mount", "-t", "ext4", "-o", "loop", str(self._image), str(self.folder))
 
     def cut_power(self) -> None:
-        """Drop everything that was not synced. Every access then fails until `come_back`.
+        """Drop everything that was not synced. Every access then fails until `remount`.
 
         A sync that is in progress may still report success, so kill the node first.
         """
@@ -48,15 +48,15 @@ class LossyFileSystem:
         finally:
             os.close(handle)
 
-    def come_back(self) -> None:
+    def remount(self) -> None:
         """Check it and mount it again. No process may have files open."""
         self.unmount()
-        _run("e2fsck", "-p", str(self._image), good=REPAIRED)
+        _run("e2fsck", "-p", str(self._image), max_code=REPAIRED)
         self.mount()
 
     def unmount(self) -> None:
         """Unmount it if it is mounted, and wait until its loop device is free."""
-        deadline_s = real_time.monotonic() + LIMIT_S
+        deadline_s = real_time.monotonic() + TIMEOUT_S
         while self.folder.is_mount():
             try:
                 _run("umount", str(self.folder))
@@ -67,10 +67,10 @@ class LossyFileSystem:
                 real_time.sleep(0.01)
         while _run("losetup", "--associated", str(self._image)):
             if real_time.monotonic() > deadline_s:
-                raise OSError(f"{self._image} is still on a loop device {LIMIT_S:g} s after its umount")
+                raise OSError(f"{self._image} is still on a loop device {TIMEOUT_S:g} s after its umount")
             real_time.sleep(0.01)
 
-    def give_up(self) -> None:
+    def unmount_lazily(self) -> None:
         """Unmount whatever happened; a process that outlived its test keeps the files open, not the mount."""
         if self.folder.is_mount():
             _run("umount", "--lazy", str(self.folder))
@@ -82,9 +82,9 @@ def can_mount() -> bool:
     return os.geteuid() == 0 and os.access("/dev/loop-control", os.W_OK) and all(map(shutil.which, programs))
 
 
-def _run(*words: str, good: int = 0) -> str:
-    """Run a program and return its output. Raises OSError for an exit code above `good`."""
-    done = subprocess.run(words, capture_output=True, text=True, timeout=LIMIT_S, check=False)
-    if not 0 <= done.returncode <= good:
-        raise OSError(f"{' '.join(words)}: {done.stderr.strip() or done.stdout.strip()}")
-    return done.stdout
+def _run(*command: str, max_code: int = 0) -> str:
+    """Run a program and return its output. Raises OSError for an exit code above `max_code`."""
+    process = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+    if not 0 <= process.returncode <= max_code:
+        raise OSError(f"{' '.join(command)}: {process.stderr.strip() or process.stdout.strip()}")
+    return process.stdout

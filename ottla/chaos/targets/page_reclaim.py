@@ -20,7 +20,7 @@ def reclaim_pages() -> None:
             os.posix_fadvise(int(descriptor.name), 0, 0, os.POSIX_FADV_DONTNEED)
     madvise = ctypes.CDLL(None).madvise
     for mapping in Path("/proc/self/maps").read_bytes().splitlines():
-        start, end = (int(each, 16) for each in mapping.split()[0].split(b"-"))
+        start, end = (int(address, 16) for address in mapping.split()[0].split(b"-"))
         # The kernel refuses special mappings, which then stay.
         madvise(ctypes.c_void_p(start), ctypes.c_size_t(end - start), MADV_PAGEOUT)
 

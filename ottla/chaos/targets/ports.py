@@ -9,7 +9,7 @@ from ottla.client.kafka.client import KafkaSockets
 from ottla.lab.nodes import FaultTarget
 
 TargetType = Literal["simulator", "new", "compose", "hooks"]
-"""new: real processes that the test starts. hooks: any running cluster, with a shell command for each action."""
+"""The type "new" is real processes that the test starts; "hooks" is any cluster with a shell command per action."""
 _PROCESS_ACTIONS = frozenset({"kill", "stop", "start", "pause", "resume"})
 ACTIONS: dict[TargetType, frozenset[str]] = {
     "compose": _PROCESS_ACTIONS | {"cut-links"},
@@ -21,9 +21,10 @@ ACTIONS: dict[TargetType, frozenset[str]] = {
 
 
 class PartitionLayout(NamedTuple):
-    """The metadata of a partition. leader: -1 for none."""
+    """The metadata of a partition."""
 
     leader: int
+    """It is -1 while there is no leader."""
     epoch: int
     isr: tuple[int, ...]
     replicas: tuple[int, ...]
@@ -114,12 +115,10 @@ class NetworkTarget(Protocol):
 
 @runtime_checkable
 class OwnedTarget(Protocol):
-    """A cluster that the test has started, so that it controls the network, disks and clocks.
-
-    damaged: nodes whose disk has a fault. They may end by themselves, and may lack committed records.
-    """
+    """A cluster that the test has started, so that it controls the network, disks and clocks."""
 
     damaged: set[int]
+    """The nodes whose disk has a fault. They may end by themselves, and may lack committed records."""
     damaged_replicas: set[tuple[int, str]]
     """The node and folder of each replica that a fault has damaged, until it is repaired."""
 

@@ -48,9 +48,9 @@ class ProcessTarget:
     watches: tuple[str, ...] = ("crash",)
 
     def __init__(self, scenario: ChaosScenario, out: Path) -> None:
-        """out: holds the data while the test runs, and the logs of the nodes afterwards."""
         self._scenario = scenario
         self._out = out
+        """Holds the data while the test runs, and the logs of the nodes afterwards."""
         cuts_power = any("power-cut" in rule.kinds for rule in scenario.faults) and can_mount()
         self.actions = ACTIONS[self.target_type] - (set() if cuts_power else {"power-cut"})
         if sys.platform != "linux":
@@ -79,8 +79,8 @@ class ProcessTarget:
         self._folder = Path(tempfile.mkdtemp(prefix="cluster-", dir=self._out))
         port = free_base_port(len(self.ids), random.Random())
         nodes = write_configs(self._folder, len(self.ids), port, self._scenario.node_settings)
-        self._nodes = {each.node_id: each for each in nodes}
-        self._admin.addresses = {each.node_id: each.kafka for each in nodes}
+        self._nodes = {node.node_id: node for node in nodes}
+        self._admin.addresses = {node.node_id: node.kafka for node in nodes}
         advertised = [await self._advertise(node) for node in nodes]
         self.grpc, self.kafka = map(",".join, zip(*advertised, strict=True))
         for node in self.ids:
@@ -100,7 +100,7 @@ class ProcessTarget:
         return grpc, kafka
 
     async def close(self) -> None:
-        await self._proxy.stop_proxy()
+        await self._proxy.close()
         for process in self._busy:
             process.connection.close()
             await process.exit_code()
@@ -111,7 +111,7 @@ class ProcessTarget:
         for writer in self._writers.values():
             writer.close()
         for disk in self._disks.values():
-            await asyncio.to_thread(disk.give_up)
+            await asyncio.to_thread(disk.unmount_lazily)
         if self._folder is not None:
             await asyncio.to_thread(shutil.rmtree, self._folder)
 
@@ -125,7 +125,7 @@ class ProcessTarget:
         if action == "power-cut":
             await self.perform("kill", node)
             await asyncio.to_thread(self._disks[node].cut_power)
-            await asyncio.to_thread(self._disks[node].come_back)
+            await asyncio.to_thread(self._disks[node].remount)
             return
         if action not in ("kill", "stop"):
             process.send_signal(SIGNALS[action])

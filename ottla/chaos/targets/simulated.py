@@ -99,7 +99,7 @@ class SimulatedTarget:
         self.description = f"{scenario.nodes} simulated Ottla nodes"
         self.ids = tuple(self.cluster.ids)
         self.grpc = ",".join(map(self.cluster.address, self.ids))
-        self.kafka = ",".join(each.kafka.address for each in self.cluster.nodes)
+        self.kafka = ",".join(node.kafka.address for node in self.cluster.nodes)
         self.admin: TargetAdmin = _SimulatedAdmin(self.cluster, Admin(self.grpc))
         self.damaged: set[int] = set()
         self.damaged_replicas: set[tuple[int, str]] = set()
@@ -234,17 +234,17 @@ class _SimulatedAdmin:
         return True
 
     async def layouts(self, node: int, topic: str) -> dict[int, PartitionLayout]:
-        found = self._broker(node).image.topic(topic)
-        if found is None:
+        topic_image = self._broker(node).image.topic(topic)
+        if topic_image is None:
             return {}
         # The observer asks 20 times a second, and an image never changes.
         image, layouts = self._layouts.get(topic, (None, {}))
-        if image is not found:
+        if image is not topic_image:
             layouts = {
-                number: PartitionLayout(each.leader, each.leader_epoch, each.isr, each.replicas)
-                for number, each in found.partitions.items()
+                number: PartitionLayout(state.leader, state.leader_epoch, state.isr, state.replicas)
+                for number, state in topic_image.partitions.items()
             }
-            self._layouts[topic] = found, layouts
+            self._layouts[topic] = topic_image, layouts
         return dict(layouts)
 
     async def controller(self, node: int) -> tuple[int, int]:

@@ -1,1 +1,4 @@
-"""The workload of a scenario with a `[transactions]` table: processors that read and write in transactions."""
+"""The workload of a scenario with a `[transactions]` table: processors that read and write in transactions.
+
+Start with `workload.py` and `processor.py`. The other modules adapt client libraries to `ports.py`.
+"""

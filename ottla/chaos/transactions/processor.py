@@ -42,11 +42,11 @@ class Processor:
         reader: CommittedReader | None,
         recorder: HistoryRecorder,
     ) -> None:
-        """reader: None if it only writes."""
         self.name = name
         self._setup = setup
         self._topics = topics
         self._reader = reader
+        """None for a processor that only writes."""
         self._recorder = recorder
         self._rng = random.Random(setup.client.seed)
         self._producer: TransactionalProducer | None = None

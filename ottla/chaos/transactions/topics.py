@@ -13,7 +13,8 @@ WRITES_PER_KEY = 3
 class TransactionTopics:
     """Names the topics and plans the records.
 
-    stream: keeps all records, and each partition is the input of one processor. trimmed: gets DeleteRecords requests.
+    The topic `stream` keeps all records, and each of its partitions is the input of one processor. The topic `trimmed`
+    gets DeleteRecords requests.
     """
 
     def __init__(self, prefix: str, processors: int) -> None:

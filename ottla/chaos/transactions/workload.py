@@ -36,10 +36,10 @@ class TransactionClients:
     def __init__(
         self, workload: TransactionWorkload, target: ChaosTarget, prefix: str, seed: int, recorder: HistoryRecorder
     ) -> None:
-        """prefix: starts the names of the topics, the group and the transactional ids."""
         self._workload = workload
         self._target = target
         self._prefix = prefix
+        """Begins the names of the topics, the group and the transactional ids."""
         self._seed = seed
         self._recorder = recorder
         self.topics = TransactionTopics(prefix, len(workload.processors))
@@ -54,8 +54,8 @@ class TransactionClients:
     async def create_topics(self, replicas: int, config: Mapping[str, str]) -> None:
         """Create the topics. Raises ClientError."""
         for topic, partitions in self.topics.partition_counts.items():
-            own = (COMPACTED if topic == self.topics.compacted else {}) | self._workload.topic_config
-            await self._target.admin.create_topic(topic, partitions, replicas, {**config, **own})
+            topic_config = (COMPACTED if topic == self.topics.compacted else {}) | self._workload.topic_config
+            await self._target.admin.create_topic(topic, partitions, replicas, {**config, **topic_config})
 
     async def start_transactions(self, tasks: asyncio.TaskGroup, timeout_s: float) -> None:
         """Start all clients, and wait until each processor has committed. Raises ChaosError."""
@@ -103,7 +103,7 @@ class TransactionClients:
         target, kind = self._target, available_kind(kind, self._target)
         bootstrap = target.kafka if kind.startswith("kafka") else target.grpc
         seed, partitions = f"{self._seed} {name} {topic}", self.topics.partition_counts[topic]
-        return ClientSetup(kind, bootstrap, topic, partitions, group, seed, target.sockets, {}, 0)
+        return ClientSetup(kind, bootstrap, topic, partitions, group=group, seed=seed, sockets=target.sockets)
 
     def _new_processor(self, name: str, kind: str, partition: int, reader: CommittedReader | None) -> Processor:
         client = self._client_setup(name, kind, self.topics.stream, self.group)
@@ -126,7 +126,7 @@ class TransactionClients:
                 self._background.append(tasks.create_task(reader.read_topic(setup)))
 
     async def _delete_records(self) -> None:
-        """Delete all but the latest record, which often cuts a transaction in two."""
+        """Delete all but the latest record, which often removes only a part of a transaction."""
         topic = self.topics.trimmed
         while not self._stop.is_set():
             if (offset := self.topics.acknowledged.get((topic, 0), 0)) > 0:

@@ -28,6 +28,6 @@ def test_a_response_is_held_back_and_a_lost_one_closes_the_connection() -> None:
                 assert await reader.readline() == b"late\n"
                 writer.write(b"lost\n")
                 assert await reader.read() == b""
-            await proxy.stop_proxy()
+            await proxy.close()
 
     asyncio.run(run())

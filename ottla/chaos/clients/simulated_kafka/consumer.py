@@ -51,15 +51,15 @@ class SimKafkaConsumer:
             self._router.close()
 
     def own_partitions(self, partitions: Collection[int]) -> None:
-        revoked = [each for each in self._fetches if each not in partitions]
+        revoked = [partition for partition in self._fetches if partition not in partitions]
         self._positions.revoked(revoked)
-        for each in revoked:
-            self._fetches.pop(each).cancel()
-            self._next.pop(each, None)
-        if added := [each for each in partitions if each not in self._fetches]:
+        for partition in revoked:
+            self._fetches.pop(partition).cancel()
+            self._next.pop(partition, None)
+        if added := [partition for partition in partitions if partition not in self._fetches]:
             self._positions.assigned(added)
-        for each in added:
-            self._start_fetch(each)
+        for partition in added:
+            self._start_fetch(partition)
 
     async def commit_offsets(self, offsets: Mapping[int, int]) -> None:
         assert self._member is not None, "only members commit"
@@ -72,7 +72,7 @@ class SimKafkaConsumer:
             await asyncio.sleep(POLL_S)
             return []
         await asyncio.wait(self._fetches.values(), timeout=POLL_S, return_when=asyncio.FIRST_COMPLETED)
-        partition = next((each for each, fetch in self._fetches.items() if fetch.done()), None)
+        partition = next((partition for partition, fetch in self._fetches.items() if fetch.done()), None)
         if partition is None:
             return []
         result = self._fetches.pop(partition).result()
@@ -82,6 +82,7 @@ class SimKafkaConsumer:
         return result
 
     def _start_fetch(self, partition: int) -> None:
+        # A consumer has no TaskGroup. `poll_values` takes the result, and `own_partitions` cancels the task.
         self._fetches[partition] = asyncio.get_running_loop().create_task(self._fetch_or_fail(partition))
 
     async def _fetch_or_fail(self, partition: int) -> list[Polled] | ClientError:
@@ -97,33 +98,33 @@ class SimKafkaConsumer:
     async def _fetch_records(self, partition: int) -> list[Polled]:
         leader, epoch = await self._router.leader(partition)
         offset, node = self._next[partition], self._read_replicas.get(partition, leader)
-        wanted = FetchPartition(
+        position = FetchPartition(
             partition=partition, current_leader_epoch=epoch, fetch_offset=offset, partition_max_bytes=FETCH_BYTES
         )
         request = FetchRequest(
             max_wait_ms=FETCH_WAIT_MS,
             min_bytes=1,
             isolation_level=READ_COMMITTED,
-            topics=(FetchTopic(topic=self._setup.topic, partitions=(wanted,)),),
+            topics=(FetchTopic(topic=self._setup.topic, partitions=(position,)),),
             rack_id=FOLLOWER_RACK if self._setup.kind == "kafka-follower" else "",
         )
         response = await self._router.call(node, request, FetchResponse, 12)
         raise_for_code(response.error_code, None, "Fetch")
-        (found,) = response.responses[0].partitions
-        if found.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and node == leader:
+        (fetched,) = response.responses[0].partitions
+        if fetched.error_code == ErrorCode.OFFSET_OUT_OF_RANGE and node == leader:
             # As with auto.offset.reset=earliest. The checkers report the jump.
             self._next[partition] = await self._earliest_offset(leader, partition)
-        raise_for_code(found.error_code, None, "Fetch")
-        if found.preferred_read_replica >= 0:
-            self._read_replicas[partition] = found.preferred_read_replica
-        records = [each for each in _committed_records(found) if each.offset >= offset]
-        if found.records:
-            self._next[partition] = end_offset(found.records)
-        return [(partition, each.offset, as_text(each.value)) for each in records]
+        raise_for_code(fetched.error_code, None, "Fetch")
+        if fetched.preferred_read_replica >= 0:
+            self._read_replicas[partition] = fetched.preferred_read_replica
+        records = [record for record in _committed_records(fetched) if record.offset >= offset]
+        if fetched.records:
+            self._next[partition] = end_offset(fetched.records)
+        return [(partition, record.offset, as_text(record.value)) for record in records]
 
     async def _earliest_offset(self, leader: int, partition: int) -> int:
-        wanted = list_offsets.ListOffsetsPartition(partition_index=partition, timestamp=EARLIEST)
-        topic = list_offsets.ListOffsetsTopic(name=self._setup.topic, partitions=(wanted,))
+        position = list_offsets.ListOffsetsPartition(partition_index=partition, timestamp=EARLIEST)
+        topic = list_offsets.ListOffsetsTopic(name=self._setup.topic, partitions=(position,))
         request = list_offsets.ListOffsetsRequest(replica_id=-1, isolation_level=READ_COMMITTED, topics=(topic,))
         response = await self._router.call(leader, request, list_offsets.ListOffsetsResponse, 6)
         (listed,) = response.topics[0].partitions

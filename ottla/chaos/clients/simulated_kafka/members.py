@@ -101,8 +101,8 @@ class SimGroupMember:
         )
         with self._router.rerouting():
             response = await self._router.call_coordinator(request, offset_commit.OffsetCommitResponse, 9)
-            for each in response.topics[0].partitions:
-                raise_for_code(each.error_code, None, "OffsetCommit")
+            for partition in response.topics[0].partitions:
+                raise_for_code(partition.error_code, None, "OffsetCommit")
 
 
 class SimClassicMember(SimGroupMember):
@@ -125,15 +125,15 @@ class SimClassicMember(SimGroupMember):
             protocol_type=protocol.PROTOCOL_TYPE,
             protocols=(JoinGroupRequestProtocol(name="roundrobin", metadata=topics),),
         )
-        found = await self._router.call_coordinator(request, JoinGroupResponse, 7, REBALANCE_MS / 1000 + TIMEOUT_S)
-        if found.error_code == ErrorCode.MEMBER_ID_REQUIRED and not self._member_id:
-            self._member_id = found.member_id
+        response = await self._router.call_coordinator(request, JoinGroupResponse, 7, REBALANCE_MS / 1000 + TIMEOUT_S)
+        if response.error_code == ErrorCode.MEMBER_ID_REQUIRED and not self._member_id:
+            self._member_id = response.member_id
             return await self._join_group()
-        if found.error_code == ErrorCode.UNKNOWN_MEMBER_ID:
+        if response.error_code == ErrorCode.UNKNOWN_MEMBER_ID:
             self._member_id = ""
-        raise_for_code(found.error_code, None, "JoinGroup")
-        self._member_id = found.member_id
-        return found
+        raise_for_code(response.error_code, None, "JoinGroup")
+        self._member_id = response.member_id
+        return response
 
     async def _sync_group(self, joined: JoinGroupResponse) -> None:
         assignments = []
@@ -148,11 +148,11 @@ class SimClassicMember(SimGroupMember):
             member_id=self._member_id,
             assignments=tuple(assignments),
         )
-        found = await self._router.call_coordinator(request, SyncGroupResponse, 4)
-        _check_expected(found.error_code, "SyncGroup")
-        shares = protocol.read(protocol.ConsumerProtocolAssignment, found.assignment).assigned_partitions
+        response = await self._router.call_coordinator(request, SyncGroupResponse, 4)
+        _check_expected(response.error_code, "SyncGroup")
+        shares = protocol.read(protocol.ConsumerProtocolAssignment, response.assignment).assigned_partitions
         self._epoch = joined.generation_id
-        self._owner.own_partitions([each for share in shares for each in share.partitions])
+        self._owner.own_partitions([partition for share in shares for partition in share.partitions])
 
     async def _send_leave(self) -> None:
         request = LeaveGroupRequest(group_id=self._setup.group, member_id=self._member_id)
@@ -170,15 +170,15 @@ class SimConsumerMember(SimGroupMember):
     async def _join_or_heartbeat(self) -> None:
         if not self._epoch:
             self._owned = ()
-        found = await self._send_heartbeat(self._epoch)
-        raise_for_code(found.error_code, found.error_message, "ConsumerGroupHeartbeat")
-        self._epoch = found.member_epoch
-        if found.assignment is not None:
+        response = await self._send_heartbeat(self._epoch)
+        raise_for_code(response.error_code, response.error_message, "ConsumerGroupHeartbeat")
+        self._epoch = response.member_epoch
+        if response.assignment is not None:
             self._owned = tuple(
-                kip848.TopicPartitions(topic_id=each.topic_id, partitions=each.partitions)
-                for each in found.assignment.topic_partitions
+                kip848.TopicPartitions(topic_id=topic.topic_id, partitions=topic.partitions)
+                for topic in response.assignment.topic_partitions
             )
-            self._owner.own_partitions([each for topic in self._owned for each in topic.partitions])
+            self._owner.own_partitions([partition for topic in self._owned for partition in topic.partitions])
 
     async def _send_leave(self) -> None:
         await self._send_heartbeat(-1)

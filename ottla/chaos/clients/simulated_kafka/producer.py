@@ -37,7 +37,7 @@ class SimKafkaProducer:
 
     def __init__(self, setup: ClientSetup) -> None:
         self._router = KafkaRouter(setup)
-        self._senders = [_BatchSender(setup, self._router, each) for each in range(setup.partitions)]
+        self._senders = [_BatchSender(setup, self._router, partition) for partition in range(setup.partitions)]
 
     async def connect(self) -> None:
         """Do nothing: requests open their connections."""

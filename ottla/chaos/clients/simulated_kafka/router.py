@@ -58,9 +58,9 @@ class KafkaRouter(KafkaClient):
         with self.rerouting():
             response = await self.call_coordinator(request, offset_fetch.OffsetFetchResponse, 7)
             raise_for_code(response.error_code, None, "OffsetFetch")
-            (found,) = response.topics[0].partitions
-            raise_for_code(found.error_code, None, "OffsetFetch")
-        return max(0, found.committed_offset)
+            (committed,) = response.topics[0].partitions
+            raise_for_code(committed.error_code, None, "OffsetFetch")
+        return max(0, committed.committed_offset)
 
     async def leader(self, partition: int) -> tuple[int, int]:
         """Return the leader of a partition and its epoch."""
