@@ -69,7 +69,7 @@ class StorageDependencies(NamedTuple):
 
     def trusted_wall_ms(self) -> int:
         """Return the time by which things expire. Without a trusted clock it is 0, so that nothing counts as old."""
-        now_ms, may_delete = self.housekeeping.look_at_clock()
+        now_ms, may_delete = self.housekeeping.read_clock()
         return now_ms if may_delete else 0
 
     def random_name(self) -> str:

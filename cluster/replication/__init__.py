@@ -1,1 +1,5 @@
-"""Replication of partitions between brokers: leaders, followers, the ISR and the high watermark."""
+"""Replicates partitions between brokers, and owns each replica's role, ISR and high watermark.
+
+Start with `partition_state`, which has the leader's rules, and `partition`, which applies them to a log.
+`leader_session` and `replica_fetcher` are the two ends of a stream of `frames`. `replica_manager` owns all replicas.
+"""

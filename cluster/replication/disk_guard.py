@@ -21,24 +21,22 @@ log = get_logger("disk")
 RESERVE_BYTES = 16 << 20
 POLL_S = 0.5
 POLL_MAX_S = 5.0
-FILLED_BYTES_S = 2 << 30
+MAX_FILL_BYTES_PER_S = 2 << 30
 """No disk fills faster than this, so a disk with much free space is checked less often."""
 
 
 class DiskGuard:
-    """Decides whether partitions may grow, from periodic checks of the free space and from appends that fail.
-
-    `on_change` runs when the disk becomes full and when it has space again.
-    """
+    """Decides whether partitions may grow, from periodic checks of the free space and from appends that fail."""
 
     def __init__(self, disk: Disk, reserve_bytes: int = RESERVE_BYTES) -> None:
         self.on_change: Callbacks[bool] = Callbacks()
+        """Runs when the disk becomes full, and when it has space again."""
         self._disk = disk
         self._reserve_bytes = reserve_bytes
         self._lines = RateLimitedLogger(log, LASTING_S)
         self.full = False
         self._free_bytes = reserve_bytes
-        """As of the last check, less what was written since."""
+        """The free space at the last check, less what was written since."""
         self._written_bytes = 0
         self._written_logs: set[Hashable] = set()
 
@@ -69,10 +67,10 @@ class DiskGuard:
                 f"free some space (shorter retention, fewer files) and appends resume"
             )
 
-    def found_full(self) -> None:
+    def mark_full(self) -> None:
         """Record that an append failed on a full disk. Appends are refused until a check finds free space."""
         self._free_bytes = 0
-        self._now(full=True)
+        self._set_full(full=True)
 
     def check_free_space(self) -> float:
         """Check the free space and return the seconds until the next check.
@@ -84,9 +82,9 @@ class DiskGuard:
         except OSError as error:
             self._lines.write(logging.WARNING, "free disk space is unknown", error=str(error))
             return POLL_S
-        self._now(full=free_bytes < self._reserve_bytes)
-        lasts_s = (free_bytes - self._reserve_bytes) / FILLED_BYTES_S
-        return min(max(lasts_s, POLL_S), POLL_MAX_S)
+        self._set_full(full=free_bytes < self._reserve_bytes)
+        until_full_s = (free_bytes - self._reserve_bytes) / MAX_FILL_BYTES_PER_S
+        return min(max(until_full_s, POLL_S), POLL_MAX_S)
 
     async def run_disk_checks(self) -> None:
         """Check the disk until cancelled."""
@@ -94,11 +92,11 @@ class DiskGuard:
             pause_s = self.check_free_space()
             await asyncio.sleep(pause_s)
 
-    def _now(self, *, full: bool) -> None:
+    def _set_full(self, *, full: bool) -> None:
         if full and not self.full:
             log.error("disk full: partitions accept no records", reserve_bytes=self._reserve_bytes)
         elif self.full and not full:
             log.info("disk space is available again: partitions accept records")
-        news, self.full = full is not self.full, full
-        if news:
+        has_changed, self.full = full is not self.full, full
+        if has_changed:
             self.on_change.run(full)

@@ -13,18 +13,18 @@ import msgspec
 
 from ottla.storage.append_times import AppendTimes
 
-# Unacknowledged bytes over a whole stream: enough for two full frames in flight.
 WINDOW_BYTES = 4 << 20
-# Bytes of records in one frame. Each frame costs the follower a sync and an acknowledgement.
+"""Unacknowledged bytes over a whole stream: enough for two full frames in flight."""
 FRAME_BYTES = 2 << 20
-# A batch counts as at least this many bytes of a frame, because the follower's event loop needs time for each.
+"""Bytes of records in one frame. Each frame costs the follower a sync and an acknowledgement."""
 BATCH_BYTES_MIN = 1 << 10
-# Bytes of one partition in one frame, so that many partitions share a frame.
+"""A batch counts as at least this many bytes of a frame, because the follower's event loop needs time for each."""
 PARTITION_BYTES = 1 << 20
-# Bytes of one turn of a throttled replica, so that many replicas share a low rate.
+"""Bytes of one partition in one frame, so that many partitions share a frame."""
 GRANT_BYTES = 256 << 10
-# Partitions in one frame. Each takes its reader tens of microseconds, and thousands start when a broker returns.
+"""Bytes of one turn of a throttled replica, so that many replicas share a low rate."""
 PARTITIONS_MAX = 500
+"""Partitions in one frame. Each takes its reader tens of microseconds, and thousands start when a broker returns."""
 
 
 class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -37,15 +37,15 @@ class Subscribe(msgspec.Struct, frozen=True, array_like=True, gc=False):
     offset: int
     last_epoch: int
     flushed_offset: int
-    # Bytes below the high watermark that the leader may send before the next grant; -1: no limit.
     granted: int = -1
-    # The follower's disk is full: send no records, only the log start offset, so that it can delete old ones, too.
+    """Bytes below the high watermark that the leader may send before the next grant; -1: no limit."""
     waits_for_room: bool = False
+    """The follower's disk is full. It gets no records, only the log start offset, so that it deletes old ones, too."""
     local_start_offset: int = 0
-    # `Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None: release 0.1.0.
     purge_number: int | None = None
-    # The CRC of the last batch, unless the follower knows that it is committed (`last_batch`).
+    """`Purge.number` of this leader epoch if the whole log was copied since then, otherwise -1. None in 0.1.0."""
     last_crc: int | None = None
+    """The CRC of the last batch, unless the follower knows that it is committed (`last_batch`)."""
 
 
 class Purge(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -61,8 +61,8 @@ class ReplicaAck(msgspec.Struct, frozen=True, array_like=True, gc=False):
     subscription: int
     end_offset: int
     flushed_offset: int
-    # Consumers on the follower wait for the high watermark.
     has_readers: bool = False
+    """Consumers on the follower wait for the high watermark."""
 
 
 class ReplicationGrant(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -79,35 +79,33 @@ class FollowerFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):
     unsubscribe: list[int] = []
     acks: list[ReplicaAck] = []
     appended_bytes: int = 0
-    # The follower's broker epoch, in the first frame.
     broker_epoch: int = -1
-    # Subscriptions that end here because the follower's disk is full. It resubscribes with `waits_for_room`.
+    """The follower's broker epoch, in the first frame."""
     no_room: list[int] = []
+    """Subscriptions that end here because the follower's disk is full. It resubscribes with `waits_for_room`."""
     grants: list[ReplicationGrant] = []
-    # In the first frame, whose layout never changes: the version of all later frames in both directions.
     version: int = 1
+    """In the first frame, whose layout never changes: the version of all later frames in both directions."""
 
 
 class PartitionData(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An update for one subscription.
-
-    error: an ErrorCode; the subscription is over, and the follower resubscribes after a pause.
-    diverged_at: (epoch, end offset) of the largest common epoch; the follower truncates and resubscribes.
-    batches: whole record batches that follow the ones sent before.
-    times: when the leader appended them; None if there are no batches.
-    producers: producer state of records before local_start_offset, for a follower that starts there; may be empty.
-    purge: the follower cannot continue its log; it begins again with an empty one, and resubscribes.
-    """
+    """An update for one subscription."""
 
     subscription: int
     high_watermark: int
     local_start_offset: int = msgspec.field(name="log_start_offset")
     batches: bytes | memoryview = b""
+    """Whole record batches that follow the ones sent before."""
     error: int = 0
+    """An ErrorCode. The subscription is over, and the follower resubscribes after a pause."""
     diverged_at: tuple[int, int] | None = None
+    """The largest common epoch and its end offset. The follower truncates and resubscribes."""
     times: AppendTimes | None = None
+    """When the leader appended the batches; None if there are none."""
     producers: bytes = b""
+    """The producer state before `local_start_offset`, for a follower that starts there. It may be empty."""
     purge: Purge | None = None
+    """The follower cannot continue its log. It begins again with an empty one, and resubscribes."""
 
 
 class LeaderFrame(msgspec.Struct, frozen=True, array_like=True, gc=False):

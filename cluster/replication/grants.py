@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping
 
 from ottla.cluster.replication.frames import GRANT_BYTES
 from ottla.cluster.replication.partition import TopicIdPartition
-from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
+from ottla.cluster.replication.replication_quota import QuotaQueue, ReplicationQuota
 
 NO_LIMIT = -1
 
@@ -19,47 +19,47 @@ class Grants:
     def __init__(self, quota: ReplicationQuota, wake: Callable[[], None]) -> None:
         self._quota = quota
         self._wake = wake
-        self._left: dict[TopicIdPartition, int] = {}
-        self._line = QuotaLine(quota, self._grant)
+        self._remaining_bytes: dict[TopicIdPartition, int] = {}
+        self._queue = QuotaQueue(quota, self._grant)
         self._unsent: dict[TopicIdPartition, int] = {}
 
     def add_subscription(self, identity: TopicIdPartition) -> int:
         """Register a new subscription and return its first grant in bytes, or NO_LIMIT."""
         self.end(identity)
-        if not self._quota.slows(identity):
+        if not self._quota.is_throttled(identity):
             return NO_LIMIT
-        self._left[identity] = granted = self._reserved()
+        self._remaining_bytes[identity] = granted = self._reserve_grant()
         if not granted:
-            self._line.join(identity)
+            self._queue.join(identity)
         return granted
 
     def end(self, identity: TopicIdPartition) -> None:
         """Forget a subscription that has ended."""
-        self._left.pop(identity, None)
+        self._remaining_bytes.pop(identity, None)
         self._unsent.pop(identity, None)
-        self._line.leave(identity)
+        self._queue.leave(identity)
 
     def clear(self) -> None:
         """Forget all grants after the stream broke."""
-        self._left.clear()
+        self._remaining_bytes.clear()
         self._unsent.clear()
-        self._line.clear()
+        self._queue.clear()
 
     def used(self, identity: TopicIdPartition, count: int) -> None:
         """Deduct received catch-up bytes from a replica's grant."""
-        if identity not in self._left:
+        if identity not in self._remaining_bytes:
             return
-        left = self._left[identity] - count
-        if left > 0:
-            self._left[identity] = left
+        remaining_bytes = self._remaining_bytes[identity] - count
+        if remaining_bytes > 0:
+            self._remaining_bytes[identity] = remaining_bytes
             return
         # Batches arrive whole, even when they exceed the grant.
-        self._quota.charge_bytes(-left)
-        self._left[identity] = 0
+        self._quota.charge_bytes(-remaining_bytes)
+        self._remaining_bytes[identity] = 0
         if self._quota.left > 0:
             self._grant(identity)
         else:
-            self._line.join(identity)
+            self._queue.join(identity)
 
     def take_unsent(self) -> Mapping[TopicIdPartition, int]:
         """Return the grants made since the last call."""
@@ -67,15 +67,15 @@ class Grants:
         return unsent
 
     def _grant(self, identity: TopicIdPartition) -> None:
-        granted = self._reserved()
+        granted = self._reserve_grant()
         if not granted:
-            self._line.join(identity)
+            self._queue.join(identity)
             return
-        self._left[identity] = granted
+        self._remaining_bytes[identity] = granted
         self._unsent[identity] = granted
         self._wake()
 
-    def _reserved(self) -> int:
+    def _reserve_grant(self) -> int:
         granted = max(0, min(GRANT_BYTES, self._quota.left))
         self._quota.charge_bytes(granted)
         return granted

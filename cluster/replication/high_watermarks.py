@@ -29,11 +29,11 @@ INTERVAL_S = 5.0
 """Kafka's replica.high.watermark.checkpoint.interval.ms."""
 
 HighWatermarks = dict[tuple[str, int], int]
-"""By topic id as text and partition."""
+"""The offsets by topic id, as text, and partition."""
 
 
 class StoredHighWatermarks:
-    """Owns the file. partitions: the node's replicas, which change while it runs."""
+    """Reads and writes the checkpoint file for `partitions`, which change while the node runs."""
 
     def __init__(
         self, directory: LogDirectory, incarnation: Incarnation, partitions: Mapping[TopicIdPartition, Partition]
@@ -109,17 +109,17 @@ class StoredHighWatermarks:
 
 def read(disk: Disk) -> HighWatermarks:
     """Return the stored high watermarks; empty on a new disk. Raises UnreadableFileError."""
-    found = checkpoint.read_known(disk, FILE, formats.HIGH_WATERMARKS)
-    if found is None:
+    payload = checkpoint.read_known(disk, FILE, formats.HIGH_WATERMARKS)
+    if payload is None:
         return {}
     try:
-        rows = msgspec.msgpack.decode(found, type=list[tuple[str, int, int]])
+        rows = msgspec.msgpack.decode(payload, type=list[tuple[str, int, int]])
     except msgspec.MsgspecError as error:
         raise UnreadableFileError(f"{FILE} is damaged: {error}") from error
     return {(topic_id, partition): offset for topic_id, partition, offset in rows}
 
 
-async def write(disk: Disk, known: Mapping[tuple[str, int], int], metadata_level: int) -> None:
+async def write(disk: Disk, high_watermarks: Mapping[tuple[str, int], int], metadata_level: int) -> None:
     """Replace the stored high watermarks. Raises OSError."""
-    rows = [(topic_id, partition, offset) for (topic_id, partition), offset in known.items()]
+    rows = [(topic_id, partition, offset) for (topic_id, partition), offset in high_watermarks.items()]
     await checkpoint.write(disk, FILE, msgspec.msgpack.encode(rows), formats.HIGH_WATERMARKS.version_at(metadata_level))

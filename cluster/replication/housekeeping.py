@@ -27,7 +27,7 @@ REQUESTS_MAX = 1_000_000
 class Housekeeping:
     """Runs retention and compaction on every replica, in separate tasks because a compaction may take minutes.
 
-    loaded_ms: the uncorrected wall clock at the time the logs were opened.
+    `loaded_ms` is the uncorrected wall clock at the time the logs were opened.
     """
 
     def __init__(
@@ -46,7 +46,7 @@ class Housekeeping:
         self._replicas = replicas
         self._clock = clock
         self._interval_s = interval_ms / 1000
-        self._noted = RecordedTimes(clock.now_ms(), clock.wall_ms() if loaded_ms is None else loaded_ms)
+        self._recorded_times = RecordedTimes(clock.now_ms(), clock.wall_ms() if loaded_ms is None else loaded_ms)
 
     async def run_housekeeping(self) -> None:
         """Run until cancelled."""
@@ -71,29 +71,29 @@ class Housekeeping:
 
     def _bound_requests(self) -> None:
         """Limit the remembered produce requests of each partition when there are too many on this node."""
-        logs = [each.log for each in self._replicas.partitions.values() if each.offline is None]
-        many = [each for each in logs if each.requests]
-        if sum(each.requests for each in many) > REQUESTS_MAX:
-            for each in many:
-                each.forget_requests_beyond(REQUESTS_MAX // len(many))
+        logs = [partition.log for partition in self._replicas.partitions.values() if partition.offline is None]
+        with_requests = [partition_log for partition_log in logs if partition_log.requests]
+        if sum(partition_log.requests for partition_log in with_requests) > REQUESTS_MAX:
+            for partition_log in with_requests:
+                partition_log.forget_requests_beyond(REQUESTS_MAX // len(with_requests))
 
     async def compact(self) -> None:
         """Compact every healthy compacted log once, `log.cleaner.threads` of them at a time."""
         partitions = in_slices(list(self._replicas.partitions.values()))
-        waiting = iter([each async for each in partitions if each.log.config.compacts])
+        waiting = iter([partition async for partition in partitions if partition.log.config.compacts])
         async with asyncio.TaskGroup() as tasks:
             for _ in range(int(self._config.value("log.cleaner.threads"))):
                 tasks.create_task(self._compact_all(waiting))
 
     async def _compact_all(self, waiting: Iterator[Partition]) -> None:
         for partition in waiting:
-            now_ms, may_delete = self.look_at_clock()
-            if may_delete and self._is_here(partition):
+            now_ms, may_delete = self.read_clock()
+            if may_delete and self._is_online(partition):
                 with self._reporting_errors(partition):
                     await self._compact(partition, now_ms)
             await asyncio.sleep(0)
 
-    def look_at_clock(self) -> tuple[int, bool]:
+    def read_clock(self) -> tuple[int, bool]:
         """Return the wall clock, and whether it is reliable enough to delete records by age."""
         now_ms, may_delete = self._clock.wall_ms(), self._clock.may_delete
         if may_delete:
@@ -102,12 +102,12 @@ class Housekeeping:
 
     def correct_times(self) -> None:
         """Correct the recorded times after the clock was set, so that nothing counts as older than it is."""
-        behind = self._noted.behind(self._clock.now_ms(), self._clock.wall_ms())
-        if behind is not None:
-            log.info("the clock was behind", seconds=behind.by_ms // 1000)
+        lag = self._recorded_times.behind(self._clock.now_ms(), self._clock.wall_ms())
+        if lag is not None:
+            log.info("the clock was behind", seconds=lag.by_ms // 1000)
             for opened in self._replicas.open_logs:
-                opened.correct_times(*behind)
-            self.on_clock_set.run(behind)
+                opened.correct_times(*lag)
+            self.on_clock_set.run(lag)
 
     @contextmanager
     def _reporting_errors(self, partition: Partition) -> Iterator[None]:
@@ -115,23 +115,23 @@ class Housekeeping:
         try:
             yield
         except OttlaError as error:
-            if self._is_here(partition):
+            if self._is_online(partition):
                 self._lines.write(logging.ERROR, "housekeeping failed", partition=partition.name, error=str(error))
 
-    def _is_here(self, partition: Partition) -> bool:
+    def _is_online(self, partition: Partition) -> bool:
         """Return whether the replica is still on this node; otherwise its log is closed."""
-        here = self._replicas.partitions.get(partition.identity)
-        return here is partition and partition.offline is None
+        current = self._replicas.partitions.get(partition.identity)
+        return current is partition and partition.offline is None
 
     async def _clean_log(self, partition: Partition) -> None:
-        now_ms, may_delete = self.look_at_clock()
-        if self._is_here(partition):
+        now_ms, may_delete = self.read_clock()
+        if self._is_online(partition):
             if may_delete:
                 partition.log.expire_producers(now_ms)
             partition.log.roll_if_due(now_ms)
             # Without a trusted clock nothing counts as old, and only the size limit applies.
             await self._delete_expired(partition, now_ms if may_delete else 0)
-        if self._is_here(partition) and partition.log.checkpoint_is_due(now_ms):
+        if self._is_online(partition) and partition.log.checkpoint_is_due(now_ms):
             await partition.log.checkpoint()
 
     async def _delete_expired(self, partition: Partition, now_ms: int) -> None:
@@ -152,22 +152,22 @@ class Housekeeping:
             end_offset = min(end_offset, partition.uploaded_offset)
         registration = self._metadata.image.partition(*partition.identity)
         all_in_sync = registration is not None and len(registration.isr) == len(registration.replicas)
-        done = await partition.log.compact(
+        result = await partition.log.compact(
             high_watermark=end_offset, now_ms=now_ms, all_in_sync=all_in_sync, is_whole=not partition.has_remote_part
         )
-        if done.unreadable:
+        if result.unreadable:
             log.warning(
                 "compaction skipped batches that cannot be read",
                 partition=partition.name,
-                count=len(done.unreadable),
-                offset=min(done.unreadable),
-                reason=done.unreadable[min(done.unreadable)],
+                count=len(result.unreadable),
+                offset=min(result.unreadable),
+                reason=result.unreadable[min(result.unreadable)],
             )
-        if done.segments:
+        if result.segments:
             log.info(
                 "compacted",
                 partition=partition.name,
-                segments=done.segments,
-                bytes_before=done.bytes_before,
-                bytes_after=done.bytes_after,
+                segments=result.segments,
+                bytes_before=result.bytes_before,
+                bytes_after=result.bytes_after,
             )

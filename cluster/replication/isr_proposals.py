@@ -26,7 +26,7 @@ from ottla.kraft.metadata.isr_changes import DEFINITE_REFUSALS
 log = get_logger("isr")
 
 RETRY_S = 0.1
-REST_S = 0.3
+REFUSAL_BACKOFF_S = 0.3
 REFUSED_PER_S = 1000
 """Refused proposals retried per second. A fenced broker is refused for all of its replicas; retrying thousands of
 them three times a second would leave the leader and the controller time for nothing else.
@@ -36,18 +36,17 @@ MAX_BATCH = 250
 
 
 class RequestedIsr(NamedTuple):
-    """The ISR that a leader proposes. members: node id -> the broker epoch that the leader has seen (KIP-903).
-
-    doubtful: an earlier sending may still take effect. log_lost: the leader cannot read its log, so another node should
-    lead.
-    """
+    """The ISR that a leader proposes."""
 
     identity: TopicIdPartition
     leader_epoch: int
     partition_epoch: int
     members: Mapping[int, int]
+    """For each node id, the broker epoch that the leader has seen (KIP-903)."""
     doubtful: bool = False
+    """Whether an earlier sending may still take effect."""
     log_lost: bool = False
+    """The leader cannot read its log, so another node should lead."""
 
 
 class IsrAnswer(NamedTuple):
@@ -79,12 +78,12 @@ class IsrProposals:
         self._degraded = NONE_DEGRADED
         self._present = NONE_DEGRADED
         """The same without the brokers whose faults are gone, for partitions that cannot spare them all."""
-        self._waiting: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
-        self._resting: dict[Partition, None] = {}
+        self._unsent: dict[TopicIdPartition, tuple[Partition, RequestedIsr]] = {}
+        self._backing_off: dict[Partition, None] = {}
         self._lines = RateLimitedLogger(log)
-        self._unreported = False
+        self._has_logged_failure = False
         # Loop time at which the last of the refused proposals is due again.
-        self._last_again_s = 0.0
+        self._last_retry_s = 0.0
         self._wake = asyncio.Event()
 
     def set_health(self, health: Health, node_id: int) -> bool:
@@ -99,12 +98,12 @@ class IsrProposals:
         if not isinstance(state, LeaderState):
             return
         avoided = self._review_degraded(partition, state)
-        if partition in self._resting:
+        if partition in self._backing_off:
             return
         joining = state.may_join(self._controller.eligible, avoided)
         if joining is not None:
             self._log_event(logging.INFO, "replica caught up", partition, replica=joining)
-            self._send(partition, state, state.propose_join(joining))
+            self._enqueue(partition, state, state.propose_join(joining))
 
     def consider_release(self, partition: Partition) -> None:
         """Propose to remove fenced or stopping members while records wait for them."""
@@ -113,13 +112,13 @@ class IsrProposals:
             return
         self._review_degraded(partition, state)
         if state.high_watermark < partition.log.log_end_offset:
-            gone = state.ineligible(self._controller.eligible)
-            if gone:
-                self._send(partition, state, state.propose_leave(gone))
+            ineligible = state.ineligible(self._controller.eligible)
+            if ineligible:
+                self._enqueue(partition, state, state.propose_leave(ineligible))
 
     def brokers_changed(self) -> None:
         """Allow refused proposals again: their refusal may have depended on the state of a broker."""
-        self._resting.clear()
+        self._backing_off.clear()
 
     def consider_leave(self, partition: Partition) -> None:
         """Propose to remove members that have fallen behind, are degraded, or whose disks are full."""
@@ -139,7 +138,7 @@ class IsrProposals:
         if full:
             self._log_event(logging.WARNING, "replicas have full disks", partition, replicas=sorted(full))
         if leaving := behind | degraded | full:
-            self._send(partition, state, state.propose_leave(leaving))
+            self._enqueue(partition, state, state.propose_leave(leaving))
 
     def _review_degraded(self, partition: Partition, state: LeaderState) -> DegradedFollowers:
         """Return the followers that a partition avoids, and let its high watermark wait for those that it needs."""
@@ -155,25 +154,29 @@ class IsrProposals:
 
         Nothing changes when no other node has all acknowledged records.
         """
-        wanted = [
+        proposals = [
             RequestedIsr(
-                identity, found.leader_epoch, found.partition_epoch, dict.fromkeys(found.isr, -1), log_lost=True
+                identity,
+                registration.leader_epoch,
+                registration.partition_epoch,
+                dict.fromkeys(registration.isr, -1),
+                log_lost=True,
             )
-            for identity, found in led.items()
+            for identity, registration in led.items()
         ]
-        for first in range(0, len(wanted), MAX_BATCH):
+        for first in range(0, len(proposals), MAX_BATCH):
             try:
-                answers = await self._controller.propose(wanted[first : first + MAX_BATCH])
+                answers = await self._controller.propose(proposals[first : first + MAX_BATCH])
             except OttlaError as error:
                 log.info("the controller did not replace a leader", reason=str(error))
                 return
-            for each in answers:
-                if each.error:
+            for answer in answers:
+                if answer.error:
                     self._lines.write(
                         logging.WARNING,
                         "a partition cannot be read here, and no other node can lead it",
-                        partition=str(each.identity),
-                        error=each.error.name,
+                        partition=str(answer.identity),
+                        error=answer.error.name,
                     )
 
     async def send_proposals(self) -> None:
@@ -181,50 +184,50 @@ class IsrProposals:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            batch = list(self._waiting.values())[:MAX_BATCH]
-            current = [(partition, each) for partition, each in batch if _still_wanted(partition, each)]
-            for _, each in batch:
-                self._waiting.pop(each.identity, None)
+            batch = list(self._unsent.values())[:MAX_BATCH]
+            current = [(partition, proposal) for partition, proposal in batch if _is_in_flight(partition, proposal)]
+            for _, proposal in batch:
+                self._unsent.pop(proposal.identity, None)
             if current:
-                await self._ask(current)
-            if self._waiting:
+                await self._propose(current)
+            if self._unsent:
                 self._wake.set()
             # A controller in this process may refuse without suspending, so yield to other tasks.
             await asyncio.sleep(0)
 
-    def _log_event(self, level: int, event: str, partition: Partition, **facts: object) -> None:
-        self._lines.write(level, event, partition=partition.name, **facts)
+    def _log_event(self, level: int, event: str, partition: Partition, **fields: object) -> None:
+        self._lines.write(level, event, partition=partition.name, **fields)
 
-    def _send(self, partition: Partition, state: LeaderState, members: Mapping[int, int]) -> None:
-        self._waiting[partition.identity] = (
+    def _enqueue(self, partition: Partition, state: LeaderState, members: Mapping[int, int]) -> None:
+        self._unsent[partition.identity] = (
             partition,
             RequestedIsr(partition.identity, state.leader_epoch, state.partition_epoch, members),
         )
         self._wake.set()
 
-    async def _ask(self, batch: list[tuple[Partition, RequestedIsr]]) -> None:
+    async def _propose(self, batch: list[tuple[Partition, RequestedIsr]]) -> None:
         try:
-            answers = await self._controller.propose([each for _, each in batch])
+            answers = await self._controller.propose([proposal for _, proposal in batch])
         except OttlaError as error:
-            if not self._unreported:
+            if not self._has_logged_failure:
                 log.info("the controller does not answer an ISR proposal", reason=str(error))
-            self._unreported = True
-            self._requeue((partition, each._replace(doubtful=True)) for partition, each in batch)
+            self._has_logged_failure = True
+            self._requeue((partition, proposal._replace(doubtful=True)) for partition, proposal in batch)
             await asyncio.sleep(RETRY_S)
             return
-        self._unreported = False
+        self._has_logged_failure = False
         codes = {answer.identity: answer.error for answer in answers if answer.error}
         for partition, proposal in batch:
             code = codes.get(proposal.identity)
             if code is None:
                 continue
             self._log_event(logging.INFO, "ISR proposal refused", partition, error=code.name)
-            if not _still_wanted(partition, proposal):
+            if not _is_in_flight(partition, proposal):
                 continue
             if code in DEFINITE_REFUSALS:
                 self._refused(partition, proposal)
             else:
-                self._again_later(partition, proposal._replace(doubtful=True))
+                self._retry_later(partition, proposal._replace(doubtful=True))
 
     def _refused(self, partition: Partition, proposal: RequestedIsr) -> None:
         state = partition.role
@@ -241,26 +244,26 @@ class IsrProposals:
 
         A change in the brokers ends the pause early.
         """
-        self._resting[partition] = None
+        self._backing_off[partition] = None
 
         def end_backoff() -> None:
-            self._resting.pop(partition, None)
+            self._backing_off.pop(partition, None)
             self.consider_join(partition)
 
-        asyncio.get_running_loop().call_at(self._free_s(), end_backoff)
+        asyncio.get_running_loop().call_at(self._next_retry_s(), end_backoff)
 
-    def _again_later(self, partition: Partition, proposal: RequestedIsr) -> None:
-        asyncio.get_running_loop().call_at(self._free_s(), self._requeue, [(partition, proposal)])
+    def _retry_later(self, partition: Partition, proposal: RequestedIsr) -> None:
+        asyncio.get_running_loop().call_at(self._next_retry_s(), self._requeue, [(partition, proposal)])
 
-    def _free_s(self) -> float:
+    def _next_retry_s(self) -> float:
         """Return the loop time at which another refused proposal may be sent again."""
-        soonest_s = asyncio.get_running_loop().time() + REST_S
-        self._last_again_s = max(soonest_s, self._last_again_s + 1 / REFUSED_PER_S)
-        return self._last_again_s
+        soonest_s = asyncio.get_running_loop().time() + REFUSAL_BACKOFF_S
+        self._last_retry_s = max(soonest_s, self._last_retry_s + 1 / REFUSED_PER_S)
+        return self._last_retry_s
 
     def _requeue(self, batch: Iterable[tuple[Partition, RequestedIsr]]) -> None:
         for partition, proposal in batch:
-            self._waiting.setdefault(proposal.identity, (partition, proposal))
+            self._unsent.setdefault(proposal.identity, (partition, proposal))
         self._wake.set()
 
 
@@ -270,7 +273,7 @@ def _followers(health: Health, leader_id: int) -> DegradedFollowers:
     return DegradedFollowers(avoided, unreachable, frozenset(health.stopping)) if avoided else NONE_DEGRADED
 
 
-def _still_wanted(partition: Partition, proposal: RequestedIsr) -> bool:
+def _is_in_flight(partition: Partition, proposal: RequestedIsr) -> bool:
     state = partition.role
     return (
         isinstance(state, LeaderState)

@@ -26,7 +26,7 @@ from ottla.cluster.replication.last_batch import crc_before
 from ottla.cluster.replication.log_results import LogRead
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.cluster.replication.partition_state import LeaderState
-from ottla.cluster.replication.replication_quota import QuotaLine, ReplicationQuota
+from ottla.cluster.replication.replication_quota import QuotaQueue, ReplicationQuota
 from ottla.cluster.replication.subscription import ReadState, SendState, Subscription, Subscriptions
 from ottla.common import formats
 from ottla.common.clock import Clock
@@ -74,12 +74,13 @@ class LeaderSession:
         self._replicas = replicas
         self._now_ms = clock.now_ms
         self._quota = quota
-        self._slowed = QuotaLine(quota, self._mark_ready)
+        self._throttled = QuotaQueue(quota, self._mark_ready)
         self._follower = stream.peer_id
         self._broker_epoch = -1
         self._subscriptions = Subscriptions()
         self._delay_timer: asyncio.TimerHandle | None = None
-        self._refusals: list[PartitionData] = []
+        self._replies: list[PartitionData] = []
+        """The answers to requests that have opened no subscription."""
         self._wake = asyncio.Event()
         self._bytes_in_flight = 0
         self._bytes_sent = 0
@@ -99,7 +100,7 @@ class LeaderSession:
                 self._close(number)
             if self._delay_timer is not None:
                 self._delay_timer.cancel()
-            self._slowed.clear()
+            self._throttled.clear()
 
     async def _receive(self) -> None:
         while True:
@@ -108,7 +109,7 @@ class LeaderSession:
                 formats.REPLICATION.check(frame.version, f"the stream of node {self._stream.peer_id}")
                 self._broker_epoch = frame.broker_epoch
             for number in frame.no_room:
-                self._no_room(number)
+                self._note_disk_full(number)
             for number in frame.unsubscribe:
                 self._close(number)
             if frame.subscribe:
@@ -154,15 +155,15 @@ class LeaderSession:
             self._refuse(request, error.code)
             return
         if diverged_at is not None:
-            self._answer(request, partition, diverged_at=diverged_at)
+            self._reply(request, partition, diverged_at=diverged_at)
             return
         log_ = partition.log
         beyond = request.last_epoch < 0 and request.offset > log_.log_end_offset
         if request.offset < log_.local_start_offset or beyond:
-            self._answer(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
+            self._reply(request, partition, error=ErrorCode.OFFSET_OUT_OF_RANGE)
             return
         if request.offset < log_.purged_offset and request.purge_number not in (None, log_.purges):
-            self._answer(request, partition, purge=Purge(log_.purged_offset, log_.purges))
+            self._reply(request, partition, purge=Purge(log_.purged_offset, log_.purges))
             return
         self._open_subscription(request, partition)
 
@@ -186,7 +187,7 @@ class LeaderSession:
         self._acked(subscription, request.flushed_offset)
         self._mark_ready(number)
 
-    def _no_room(self, number: int) -> None:
+    def _note_disk_full(self, number: int) -> None:
         subscription = self._subscriptions.by_number.get(number)
         if subscription is None:
             return
@@ -208,7 +209,7 @@ class LeaderSession:
         while True:
             await self._wake.wait()
             self._wake.clear()
-            while self._refusals or (self._subscriptions.ready and self._bytes_in_flight < WINDOW_BYTES):
+            while self._replies or (self._subscriptions.ready and self._bytes_in_flight < WINDOW_BYTES):
                 sent_before, self._new_bytes = self._bytes_sent, 0
                 self._next_frame_due.clear()
                 frame = self._next_frame()
@@ -228,7 +229,7 @@ class LeaderSession:
         """Read for one subscription at a time, while the others continue."""
         while True:
             subscription = await self._subscriptions.next_disk_read()
-            if (max_bytes := min(self._allowed(subscription), FRAME_BYTES)) > 0:
+            if (max_bytes := min(self._allowed_bytes(subscription), FRAME_BYTES)) > 0:
                 await self._load(subscription, max_bytes)
             else:
                 self._subscriptions.leave_disk_queue(subscription)
@@ -245,7 +246,7 @@ class LeaderSession:
             self._mark_ready(subscription.number)
 
     def _next_frame(self) -> bytes | None:
-        updates, self._refusals = (self._refusals[:PARTITIONS_MAX], self._refusals[PARTITIONS_MAX:])
+        updates, self._replies = (self._replies[:PARTITIONS_MAX], self._replies[PARTITIONS_MAX:])
         room = FRAME_BYTES
         for _ in range(PARTITIONS_MAX - len(updates)):
             if not self._subscriptions.ready or room <= 0 or self._bytes_in_flight >= WINDOW_BYTES:
@@ -288,7 +289,7 @@ class LeaderSession:
                 return None
             batches, subscription.next_offset = read.batches, read.next_offset
             if catches_up:
-                self._count(subscription, len(batches))
+                self._charge_catch_up(subscription, len(batches))
             times = partition.log.append_times(read.next_offset - 1)
             if subscription.next_offset < end:
                 self._subscriptions.mark_ready(subscription)
@@ -303,7 +304,7 @@ class LeaderSession:
         appended = self._appended.pop(subscription.number, None)
         if subscription.read_state is ReadState.LOADED:
             return self._subscriptions.take_loaded(subscription)
-        if subscription.read_state is ReadState.AWAITING_DISK or (max_bytes := self._allowed(subscription)) <= 0:
+        if subscription.read_state is ReadState.AWAITING_DISK or (max_bytes := self._allowed_bytes(subscription)) <= 0:
             return None
         if appended is not None and len(appended.batches) <= min(room, max_bytes):
             return appended
@@ -313,21 +314,21 @@ class LeaderSession:
             self._subscriptions.join_disk_queue(subscription)
             return None
 
-    def _allowed(self, subscription: Subscription) -> int:
+    def _allowed_bytes(self, subscription: Subscription) -> int:
         """Return the bytes that may be sent now. At 0, the subscription waits for the quota for catching up."""
         if subscription.next_offset >= subscription.partition.high_watermark:
             return PARTITION_BYTES
-        most = PARTITION_BYTES if subscription.granted < 0 else subscription.granted
-        if most and self._quota.slows(subscription.partition.identity):
-            most = min(most, GRANT_BYTES, self._quota.left)
-            if most <= 0:
-                self._slowed.join(subscription.number)
-        return most
+        max_bytes = PARTITION_BYTES if subscription.granted < 0 else subscription.granted
+        if max_bytes and self._quota.is_throttled(subscription.partition.identity):
+            max_bytes = min(max_bytes, GRANT_BYTES, self._quota.left)
+            if max_bytes <= 0:
+                self._throttled.join(subscription.number)
+        return max_bytes
 
-    def _count(self, subscription: Subscription, sent: int) -> None:
+    def _charge_catch_up(self, subscription: Subscription, sent: int) -> None:
         if subscription.granted >= 0:
             subscription.granted = max(0, subscription.granted - sent)
-        if self._quota.slows(subscription.partition.identity):
+        if self._quota.is_throttled(subscription.partition.identity):
             self._quota.charge_bytes(sent)
 
     def _note_append(self, number: int) -> None:
@@ -361,10 +362,10 @@ class LeaderSession:
         self._wake.set()
 
     def _refuse(self, request: Subscribe, code: ErrorCode) -> None:
-        self._refusals.append(PartitionData(request.subscription, 0, 0, error=code))
+        self._replies.append(PartitionData(request.subscription, 0, 0, error=code))
         self._wake.set()
 
-    def _answer(
+    def _reply(
         self,
         request: Subscribe,
         partition: Partition,
@@ -376,7 +377,7 @@ class LeaderSession:
         start, producers = partition.log.local_start_offset, b""
         if error == ErrorCode.OFFSET_OUT_OF_RANGE:
             producers = partition.log.producers_before(start).encode(partition.log.config.metadata_level)
-        self._refusals.append(
+        self._replies.append(
             PartitionData(
                 request.subscription,
                 partition.high_watermark,
@@ -394,7 +395,7 @@ class LeaderSession:
         if subscription is not None:
             self._subscriptions.close(subscription)
             self._appended.pop(number, None)
-            self._slowed.leave(number)
+            self._throttled.leave(number)
 
 
 def _read(partition: Partition, offset: int, max_bytes: int, reads: DiskReads) -> LogRead:

@@ -4,16 +4,15 @@ from typing import NamedTuple
 
 
 class Appended(NamedTuple):
-    """The result of an append: records are at [base_offset, end_offset).
-
-    leader_epoch: the epoch that accepted them. duplicate: the log already contained them.
-    """
+    """The result of an append: the records are at [base_offset, end_offset)."""
 
     base_offset: int
     end_offset: int
     append_time_ms: int
     leader_epoch: int
+    """The epoch that accepted the records."""
     duplicate: bool = False
+    """Whether the log already contained them."""
 
 
 class LogRead(NamedTuple):

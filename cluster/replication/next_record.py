@@ -15,15 +15,14 @@ READ_BYTES = (1, 1, 4 << 10, *[128 << 10] * 64)
 
 
 class NextRecord(Struct, frozen=True, array_like=True):
-    """The first record from some offset on that is neither a marker nor aborted.
-
-    offset: the high watermark if there is none. timestamp_ms: of its batch, or -1. is_open: it begins an open
-    transaction, so a read_committed consumer waits there.
-    """
+    """The first record from some offset on that is neither a marker nor aborted."""
 
     offset: int
+    """The high watermark if there is no such record."""
     timestamp_ms: int = -1
+    """The time of its batch, or -1."""
     is_open: bool = False
+    """Whether it begins an open transaction, so that a read_committed consumer waits there."""
 
 
 async def find_next_record(partition: Partition, offset: int, reads_max: int = len(READ_BYTES)) -> NextRecord:

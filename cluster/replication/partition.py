@@ -55,7 +55,7 @@ class Partition:
         guard: DiskGuard | None = None,
         high_watermark: int = 0,
     ) -> None:
-        """high_watermark: as stored before the last stop."""
+        """Create a replica without a leader, with the high watermark that was stored before the last stop."""
         self.identity = identity
         self.topic = topic
         self.log = log
@@ -72,7 +72,7 @@ class Partition:
         self.unconfirmed_end = 0
         """Records below this offset were written under metadata that is lost, so the leader may lack them."""
         self.remote = NO_REMOTE_LOG
-        """As in the newest metadata."""
+        """The part of the log that is in an object store, as in the newest metadata."""
         self._node_id = node_id
         self._compaction_pauses = 0
         self._guard = guard if guard is not None else DiskGuard(log.disk)
@@ -359,7 +359,7 @@ class Partition:
         if self.log.offline is not None:
             self.went_offline(error)
         elif not isinstance(error, TooManyFilesError):
-            self._guard.found_full()
+            self._guard.mark_full()
 
     def committed(self, appended: Appended) -> "asyncio.Future[None] | None":
         """Return a future that completes once the append is committed in its leader epoch, None if it already is.
@@ -435,11 +435,11 @@ class Partition:
             role.high_watermark = reached
             self._high_watermark_moved()
 
-    def truncate(self, offset: int, known: TruncationPlan | None = None) -> None:
+    def truncate(self, offset: int, plan: TruncationPlan | None = None) -> None:
         """Truncate a follower's log. The high watermark decreases only after an unclean election."""
         role = self.role
-        assert isinstance(role, FollowerState), "a leader never cuts its log"
-        self.log.truncate_to(offset, known)
+        assert isinstance(role, FollowerState), "a leader never truncates its log"
+        self.log.truncate_to(offset, plan)
         self.unconfirmed_end = min(self.unconfirmed_end, self.log.log_end_offset)
         role.high_watermark = min(role.high_watermark, self.log.log_end_offset)
         assert self.log.local_start_offset <= role.high_watermark, (self.log, role)
@@ -450,7 +450,7 @@ class Partition:
         producers: the producer state of the records before `offset`.
         """
         role = self.role
-        assert isinstance(role, FollowerState), "a leader never cuts its log"
+        assert isinstance(role, FollowerState), "a leader never truncates its log"
         self.log.truncate_fully_and_start_at(offset, producers)
         role.high_watermark = offset
 
@@ -477,7 +477,7 @@ class Partition:
         self._fail_waiters(self.role.leader_epoch, -1)
         self.on_commit.run()
 
-    def close_replica(self) -> None:
+    def close(self) -> None:
         """Fail waiting requests and give up the role when the replica leaves this broker."""
         self.become_follower(-1, self.role.leader_epoch)
         self.on_append.run()

@@ -77,27 +77,27 @@ IsrState = CommittedIsr | PendingExpand | PendingShrink
 
 
 class FollowerProgress(msgspec.Struct):
-    """The leader's view of one follower.
-
-    end_offset: the first offset that the follower does not hold durably, -1 before its first message in this epoch.
-    It decreases only with a new broker epoch.
-    caught_up_ms: when it last held everything the leader had at that time.
-    mark_offset, mark_ms: a past log end of the leader and its time. A follower that reaches it was caught up at that
-    time, even if the log has grown since (under constant load it always has).
-    broker_epoch: the follower's incarnation, so that a restarted follower cannot join on its past progress (KIP-903).
-    no_room: the follower has reported a full disk and has not resubscribed since.
-    local_start_offset: when it subscribed. It is above the leader's if the leader has missed a deletion.
-    lagged_ms: when the leader last proposed to remove it from the ISR because of its lag.
-    """
+    """The leader's view of one follower."""
 
     end_offset: int = -1
+    """The first offset that the follower does not hold durably; -1 before its first message in this epoch. It decreases
+    only with a new broker epoch.
+    """
     caught_up_ms: int = 0
+    """When it last held everything that the leader had at that time."""
     broker_epoch: int = -1
+    """Its incarnation, so that a restarted follower cannot join on its past progress (KIP-903)."""
     mark_offset: int = -1
+    """The leader's log end at `mark_ms`. A follower that reaches it was caught up at that time, even if the log has
+    grown since, as it always has under constant load.
+    """
     mark_ms: int = 0
     no_room: bool = False
+    """It has reported a full disk and has not resubscribed since."""
     local_start_offset: int = 0
+    """Its log start when it subscribed. This is above the leader's if the leader has missed a deletion."""
     lagged_ms: int = 0
+    """When the leader last proposed to remove it from the ISR because of its lag."""
 
     def note_position(self, log_end_offset: int, now_ms: int) -> None:
         """Update the lag after `end_offset` has moved while the leader's log ends at `log_end_offset`."""
@@ -124,12 +124,7 @@ class ElectedState(FollowerState):
 
 
 class LeaderState(msgspec.Struct):
-    """The state of one leader epoch of one partition, from election to replacement.
-
-    followers: the other replicas, and every other node that has sent a message in this leader epoch. A new replica may
-    know its assignment before the leader does, and its first message may be the only one for long. Removing a replica
-    starts a new leader epoch, so every node that sends in this one is or becomes a replica.
-    """
+    """The state of one leader epoch of one partition, from election to replacement."""
 
     node_id: int
     leader_epoch: int
@@ -144,6 +139,11 @@ class LeaderState(msgspec.Struct):
     """The leader's durable end. It never decreases, but may begin below the inherited high watermark."""
     min_insync_replicas: int
     followers: dict[int, FollowerProgress] = msgspec.field(default_factory=dict)
+    """The other replicas, and every other node that has sent a message in this leader epoch.
+
+    A new replica may know its assignment before the leader does, and its first message may be the only one for long.
+    Removing a replica starts a new leader epoch, so every node that sends in this one is or becomes a replica.
+    """
     is_held: bool = False
     """The high watermark stands still for the moment in which a restore point notes the ends of the logs."""
     awaited: frozenset[int] = frozenset()
@@ -176,7 +176,7 @@ class LeaderState(msgspec.Struct):
             own_end_offset=flushed_offset,
             min_insync_replicas=min_insync_replicas,
         )
-        state._keep_followers(now_ms)
+        state._add_new_followers(now_ms)
         return state
 
     @property
@@ -211,7 +211,7 @@ class LeaderState(msgspec.Struct):
         self.partition_epoch = partition_epoch
         self.replicas = tuple(replicas)
         self.isr_state = CommittedIsr(frozenset(isr))
-        self._keep_followers(now_ms)
+        self._add_new_followers(now_ms)
         return self.advance_high_watermark()
 
     def flushed(self, own_end_offset: int) -> bool:
@@ -254,12 +254,12 @@ class LeaderState(msgspec.Struct):
         """
         if self.in_flight:
             return None
-        needed = max(self.high_watermark, self.epoch_start_offset)
+        required_offset = max(self.high_watermark, self.epoch_start_offset)
         for replica in sorted(self.replicas):
             progress = self.followers.get(replica)
             if progress is None or replica in self.isr:
                 continue
-            if progress.end_offset < needed or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
+            if progress.end_offset < required_offset or progress.no_room or progress.caught_up_ms < progress.lagged_ms:
                 continue
             if replica in degraded.unreachable or (replica in degraded.avoided and self.can_spare(degraded, self.isr)):
                 continue
@@ -353,9 +353,9 @@ class LeaderState(msgspec.Struct):
         """
         if self.in_flight:
             return frozenset()
-        left = self.isr - leaving
-        full = sorted(each for each in left if each in self.followers and self.followers[each].no_room)
-        return frozenset(full[: max(0, len(left) - self.effective_min_isr)])
+        remaining = self.isr - leaving
+        full = sorted(member for member in remaining if member in self.followers and self.followers[member].no_room)
+        return frozenset(full[: max(0, len(remaining) - self.effective_min_isr)])
 
     def propose_leave(self, leaving: frozenset[int]) -> Mapping[int, int]:
         """Mark the shrink as in flight. Returns the proposal: node id -> broker epoch (-1 for the leader itself)."""
@@ -390,7 +390,7 @@ class LeaderState(msgspec.Struct):
             for member in sorted(members)
         }
 
-    def _keep_followers(self, now_ms: int) -> None:
+    def _add_new_followers(self, now_ms: int) -> None:
         for replica in self.replicas:
             if replica != self.node_id and replica not in self.followers:
                 self.followers[replica] = FollowerProgress(caught_up_ms=now_ms)

@@ -24,9 +24,9 @@ def nearest_replica(
     """
     if offset < local_start_offset or near(state.node_id):
         return None
-    found = [
+    candidates = [
         (progress.end_offset, progress.caught_up_ms, replica)
         for replica, progress in state.followers.items()
         if replica in state.isr and progress.local_start_offset <= offset <= progress.end_offset and near(replica)
     ]
-    return max(found)[2] if found else None
+    return max(candidates)[2] if candidates else None

@@ -53,24 +53,23 @@ RESUBSCRIBE_PER_PARTITION_S = 0.00002
 DISK_FULL_PAUSE_S = 1.0
 # An idle follower sends keepalives: a broken connection is detected only by sending.
 KEEPALIVE_S = 1.0
-TELL_APPENDED_BYTES = WINDOW_BYTES // 8
+REPORT_APPENDED_BYTES = WINDOW_BYTES // 8
 
 
-class _Following(msgspec.Struct, eq=False):
-    """A partition followed in one leader epoch.
-
-    number: its current subscription, 0 while there is none. waits_for_room: records were refused because the disk is
-    full.
-    """
+class _FollowedPartition(msgspec.Struct, eq=False):
+    """A partition that is followed in one leader epoch."""
 
     partition: Partition
     leader_epoch: int
     number: int = 0
+    """The number of its current subscription; 0 while there is none."""
     acked: tuple[int, int] = (-1, -1)
-    trouble: str = ""
+    """The log end and the durable end that the leader last got."""
+    logged_error: str = ""
     pause_s: float = RESUBSCRIBE_S
     waits_for_room: bool = False
-    again: asyncio.TimerHandle | None = None
+    """Whether records were refused because the disk is full."""
+    retry_timer: asyncio.TimerHandle | None = None
     purge_number: int = -1
     """As in `Subscribe`."""
 
@@ -110,22 +109,22 @@ class ReplicaFetcher:
         self._now_wall_ms = clock.wall_ms
         self._rng = rng
         self._truncations = truncations
-        self._following: dict[TopicIdPartition, _Following] = {}
-        self._by_number: dict[int, _Following] = {}
-        self._numbers = 0
+        self._following: dict[TopicIdPartition, _FollowedPartition] = {}
+        self._by_number: dict[int, _FollowedPartition] = {}
+        self._last_number = 0
         self._to_subscribe: dict[TopicIdPartition, None] = {}
         self._to_unsubscribe: list[int] = []
         self._to_ack: dict[TopicIdPartition, None] = {}
         self._no_room: list[int] = []
-        self._introduce = False
-        self._sign_due = False
+        self._is_broker_epoch_due = False
+        self._is_keepalive_due = False
         self._appended_bytes = 0
         self._reported_appended_bytes = 0
         self._wake = asyncio.Event()
         self._grants = Grants(quota, self._wake.set)
-        self._wanted = asyncio.Event()
+        self._has_partitions = asyncio.Event()
         self._diverged: dict[int, tuple[int, int] | Purge] = {}
-        self._cut_wanted = asyncio.Event()
+        self._has_diverged = asyncio.Event()
 
     @property
     def idle(self) -> bool:
@@ -135,9 +134,9 @@ class ReplicaFetcher:
     def follow(self, partition: Partition, leader_epoch: int) -> None:
         """Start following, or continue in a new leader epoch."""
         self.unfollow(partition.identity)
-        self._following[partition.identity] = _Following(partition, leader_epoch)
+        self._following[partition.identity] = _FollowedPartition(partition, leader_epoch)
         self._subscribe_soon(partition.identity)
-        self._wanted.set()
+        self._has_partitions.set()
 
     def unfollow(self, identity: TopicIdPartition) -> None:
         """Stop following."""
@@ -145,14 +144,14 @@ class ReplicaFetcher:
         self._to_subscribe.pop(identity, None)
         self._to_ack.pop(identity, None)
         self._grants.end(identity)
-        if following is not None and following.again is not None:
-            following.again.cancel()
+        if following is not None and following.retry_timer is not None:
+            following.retry_timer.cancel()
         if following is not None and following.number:
             del self._by_number[following.number]
             self._to_unsubscribe.append(following.number)
             self._wake.set()
         if not self._following:
-            self._wanted.clear()
+            self._has_partitions.clear()
 
     def flushed(self, identity: TopicIdPartition) -> None:
         """Acknowledge to the leader that the durable end of a followed log has moved."""
@@ -161,9 +160,9 @@ class ReplicaFetcher:
             self._to_ack[identity] = None
             self._wake.set()
 
-    def introduce_again(self) -> None:
+    def send_broker_epoch(self) -> None:
         """Send the new broker epoch after this broker has registered again. No ISR accepts an old one (KIP-903)."""
-        self._introduce = True
+        self._is_broker_epoch_due = True
         for identity in self._following:
             self._subscribe_soon(identity)
 
@@ -178,11 +177,11 @@ class ReplicaFetcher:
         pause_s, has_warned = RECONNECT_MIN_S, False
         loop = asyncio.get_running_loop()
         while True:
-            await self._wanted.wait()
-            began, stood = loop.time(), False
+            await self._has_partitions.wait()
+            began_s, was_open = loop.time(), False
             try:
                 async with self._network.open_stream(self._peer, "Replicate") as stream:
-                    stood = True
+                    was_open = True
                     await self._session(stream)
                 reason = "the session ended"
             except (PeerGoneError, PeerRefusedError) as error:
@@ -190,12 +189,12 @@ class ReplicaFetcher:
             except msgspec.DecodeError as error:
                 reason = f"it sent malformed data: {error}"
             self._forget_session()
-            if loop.time() - began > 1.0:
+            if loop.time() - began_s > 1.0:
                 pause_s = RECONNECT_MIN_S
             # Log the end of an established stream and the first failed attempt, but not the retries.
-            tell = log.info if stood or not has_warned else log.debug
+            write_log = log.info if was_open or not has_warned else log.debug
             has_warned = True
-            tell("replication stream ended", leader=self._peer.node_id, reason=reason)
+            write_log("replication stream ended", leader=self._peer.node_id, reason=reason)
             await asyncio.sleep(pause_s * (0.5 + self._rng.random()))
             pause_s = min(pause_s * 2, RECONNECT_MAX_S)
 
@@ -203,7 +202,9 @@ class ReplicaFetcher:
         for identity in self._following:
             self._to_subscribe[identity] = None
         self._wake.set()
-        await run_until_first_ends(self._receive(stream), self._send(stream), self._live(), self._cut_diverged())
+        await run_until_first_ends(
+            self._receive(stream), self._send(stream), self._schedule_keepalives(), self._resolve_divergences()
+        )
 
     def _forget_session(self) -> None:
         self._by_number.clear()
@@ -217,11 +218,10 @@ class ReplicaFetcher:
         self._diverged.clear()
         self._appended_bytes = self._reported_appended_bytes = 0
 
-    async def _live(self) -> None:
-        """Send a keepalive periodically."""
+    async def _schedule_keepalives(self) -> None:
         while True:
             await asyncio.sleep(KEEPALIVE_S)
-            self._sign_due = True
+            self._is_keepalive_due = True
             self._wake.set()
 
     async def _send(self, stream: PeerStream) -> None:
@@ -251,19 +251,27 @@ class ReplicaFetcher:
         appended = 0
         if self._appended_bytes > self._reported_appended_bytes:
             appended = self._reported_appended_bytes = self._appended_bytes
-        if not (subscribe or unsubscribe or acks or grants or appended or self._sign_due):
+        if not (subscribe or unsubscribe or acks or grants or appended or self._is_keepalive_due):
             return None
-        self._sign_due = False
-        epoch, self._introduce = self._incarnation.broker_epoch if self._introduce else -1, False
-        return FollowerFrame(subscribe, unsubscribe, acks, appended, epoch, no_room, grants)
+        self._is_keepalive_due = False
+        epoch, self._is_broker_epoch_due = self._incarnation.broker_epoch if self._is_broker_epoch_due else -1, False
+        return FollowerFrame(
+            subscribe=subscribe,
+            unsubscribe=unsubscribe,
+            acks=acks,
+            appended_bytes=appended,
+            broker_epoch=epoch,
+            no_room=no_room,
+            grants=grants,
+        )
 
     def _subscription(self, identity: TopicIdPartition, last_crc: int | None) -> Subscribe:
         del self._to_subscribe[identity]
         following = self._following[identity]
         if following.number:
             self._by_number.pop(following.number, None)
-        self._numbers += 1
-        following.number = self._numbers
+        self._last_number += 1
+        following.number = self._last_number
         self._by_number[following.number] = following
         log_ = following.partition.log
         following.acked = (log_.log_end_offset, log_.flushed_offset)
@@ -302,19 +310,19 @@ class ReplicaFetcher:
                     self._apply_update(following, data)
                 else:
                     self._diverged[data.subscription] = divergence
-                    self._cut_wanted.set()
+                    self._has_diverged.set()
             # Smaller amounts are sent with the next acknowledgement: a frame for every record would double what the
             # leader reads.
-            if self._appended_bytes - self._reported_appended_bytes >= TELL_APPENDED_BYTES:
+            if self._appended_bytes - self._reported_appended_bytes >= REPORT_APPENDED_BYTES:
                 self._wake.set()
 
-    def _apply_update(self, following: _Following, data: PartitionDataIn) -> None:
+    def _apply_update(self, following: _FollowedPartition, data: PartitionDataIn) -> None:
         """Append, resubscribe or restart the log, as the leader's update requires."""
         partition = following.partition
         with self._reporting_errors(following):
             if data.error == ErrorCode.OFFSET_OUT_OF_RANGE:
-                known = ProducerStates.decode(data.producers) if data.producers else None
-                partition.restart_at(data.local_start_offset, known)
+                producers = ProducerStates.decode(data.producers) if data.producers else None
+                partition.restart_at(data.local_start_offset, producers)
                 self._subscribe_soon(partition.identity)
             elif data.error:
                 takeover_s = RESUBSCRIBE_PER_PARTITION_S * len(self._following)
@@ -327,21 +335,23 @@ class ReplicaFetcher:
                     # The leader has deleted the next records: its answer says where to start.
                     self._subscribe_soon(partition.identity)
 
-    async def _cut_diverged(self) -> None:
+    async def _resolve_divergences(self) -> None:
         """Truncate diverged logs one by one in a separate task: finding the offset may require much reading."""
         while True:
-            await self._cut_wanted.wait()
-            self._cut_wanted.clear()
+            await self._has_diverged.wait()
+            self._has_diverged.clear()
             while self._diverged:
                 number = next(iter(self._diverged))
                 divergence = self._diverged.pop(number)
                 following = self._by_number.get(number)
-                if following is not None and isinstance(divergence, Purge):
+                if following is None:
+                    continue
+                if isinstance(divergence, Purge):
                     await self._begin_copy(following, divergence)
-                elif following is not None and not isinstance(divergence, Purge):
+                else:
                     await self._truncate_diverged(following, divergence)
 
-    async def _begin_copy(self, following: _Following, purge: Purge) -> None:
+    async def _begin_copy(self, following: _FollowedPartition, purge: Purge) -> None:
         """Copy a log from its start, because the leader has removed tombstones or markers that it lacks."""
         log_, number = following.partition.log, following.number
         if log_.local_start_offset < log_.log_end_offset:
@@ -353,16 +363,16 @@ class ReplicaFetcher:
                 following.purge_number = purge.number
                 self._subscribe_soon(following.partition.identity)
 
-    def _copy_again(self, following: _Following, reason: str) -> None:
+    def _copy_again(self, following: _FollowedPartition, reason: str) -> None:
         self._replicas.copy_again(following.partition.identity, reason, may_be_in_sync=False)
-        self._begin_again_later(following, RESUBSCRIBE_MAX_S)
+        self._resubscribe_later(following, RESUBSCRIBE_MAX_S)
 
-    async def _truncate_diverged(self, following: _Following, diverged_at: tuple[int, int]) -> None:
+    async def _truncate_diverged(self, following: _FollowedPartition, diverged_at: tuple[int, int]) -> None:
         """Truncate what the leader does not have, unless the subscription has ended by the time the offset is known."""
         partition, number = following.partition, following.number
         with self._reporting_errors(following):
             target = _common_end(partition, *diverged_at)
-            known = await partition.log.plan_truncation(target)
+            plan = await partition.log.plan_truncation(target)
             if self._by_number.get(number) is following:
                 await self._truncations.before_truncation(partition, target)
             if self._by_number.get(number) is not following:
@@ -371,7 +381,7 @@ class ReplicaFetcher:
             if was_committed and partition.log.config.compacts:
                 self._copy_again(following, "compaction may have removed values in favour of records that are lost")
                 return
-            self._truncate(partition, target, known)
+            self._truncate(partition, target, plan)
             if was_committed:
                 # The next start must not take this truncation for a loss.
                 await self._replicas.save_high_watermarks()
@@ -379,7 +389,7 @@ class ReplicaFetcher:
                 self._subscribe_soon(partition.identity)
 
     @contextmanager
-    def _reporting_errors(self, following: _Following) -> Iterator[None]:
+    def _reporting_errors(self, following: _FollowedPartition) -> Iterator[None]:
         """Handle an error in one partition without ending the stream or the work on other partitions."""
         partition = following.partition
         try:
@@ -389,19 +399,19 @@ class ReplicaFetcher:
             if following.number:
                 self._no_room.append(following.number)
             following.waits_for_room = True
-            self._begin_again_later(following, DISK_FULL_PAUSE_S)
+            self._resubscribe_later(following, DISK_FULL_PAUSE_S)
         except LogOfflineError as error:
             if self._following.get(partition.identity) is following:
                 self.unfollow(partition.identity)
             partition.went_offline(error)
         except OttlaError as error:
             # The follower retries soon; the error is logged again only when it changes.
-            if following.trouble != str(error):
-                following.trouble = str(error)
+            if following.logged_error != str(error):
+                following.logged_error = str(error)
                 log.error("replica could not apply the leader's data", partition=partition.name, error=str(error))
-            self._begin_again_later(following, _next_pause_s(following))
+            self._resubscribe_later(following, _next_pause_s(following))
 
-    def _begin_again_later(self, following: _Following, pause_s: float) -> None:
+    def _resubscribe_later(self, following: _FollowedPartition, pause_s: float) -> None:
         """Unsubscribe and retry later: after a refused batch, the following ones would leave a gap in the log."""
         if self._following.get(following.partition.identity) is not following:
             return
@@ -423,7 +433,7 @@ class ReplicaFetcher:
                 self._grants.used(partition.identity, len(data.batches))
         partition.follower_saw(data.high_watermark, data.local_start_offset)
 
-    def _truncate(self, partition: Partition, target: int, known: TruncationPlan | None) -> None:
+    def _truncate(self, partition: Partition, target: int, plan: TruncationPlan | None) -> None:
         if target < partition.log.log_end_offset:
             log.info(
                 "truncating a replica to where it agrees with its leader",
@@ -432,19 +442,19 @@ class ReplicaFetcher:
                 to_offset=target,
                 leader=self._peer.node_id,
             )
-        partition.truncate(target, known)
+        partition.truncate(target, plan)
 
     def _subscribe_soon(self, identity: TopicIdPartition) -> None:
         self._to_subscribe[identity] = None
         self._wake.set()
 
-    def _subscribe_later(self, following: _Following, pause_s: float) -> None:
-        if following.again is not None:
-            following.again.cancel()
+    def _subscribe_later(self, following: _FollowedPartition, pause_s: float) -> None:
+        if following.retry_timer is not None:
+            following.retry_timer.cancel()
         delay_s = pause_s * (0.5 + self._rng.random())
-        following.again = asyncio.get_running_loop().call_later(delay_s, self._due, following)
+        following.retry_timer = asyncio.get_running_loop().call_later(delay_s, self._retry_subscription, following)
 
-    def _due(self, following: _Following) -> None:
+    def _retry_subscription(self, following: _FollowedPartition) -> None:
         identity = following.partition.identity
         if self._following.get(identity) is not following:
             return
@@ -460,13 +470,13 @@ class ReplicaFetcher:
 
 def _pop_partitions(waiting: dict[TopicIdPartition, None]) -> list[TopicIdPartition]:
     """Remove and return as many partitions as fit into a frame."""
-    some = list(islice(waiting, PARTITIONS_MAX))
-    for identity in some:
+    identities = list(islice(waiting, PARTITIONS_MAX))
+    for identity in identities:
         del waiting[identity]
-    return some
+    return identities
 
 
-def _next_pause_s(following: _Following) -> float:
+def _next_pause_s(following: _FollowedPartition) -> float:
     """Return the pause before the next attempt and double it: each attempt costs the leader work, too."""
     pause_s = following.pause_s
     following.pause_s = min(2 * pause_s, RESUBSCRIBE_MAX_S)
@@ -475,6 +485,6 @@ def _next_pause_s(following: _Following) -> float:
 
 def _common_end(partition: Partition, epoch: int, end_offset: int) -> int:
     """Return the offset up to which the logs agree: the end of the largest epoch both know (KIP-279)."""
-    ours = partition.log.end_offset_for_epoch(epoch)
-    target = min(ours.end_offset, end_offset) if ours.epoch == epoch else ours.end_offset
+    local_end = partition.log.end_offset_for_epoch(epoch)
+    target = min(local_end.end_offset, end_offset) if local_end.epoch == epoch else local_end.end_offset
     return max(min(target, partition.log.log_end_offset), partition.log.local_start_offset)

@@ -46,10 +46,7 @@ IN_USE_MS = 60_000
 
 
 class ReplicaManager:
-    """Owns the partitions of one broker.
-
-    `on_log_lost` runs when a replica's log goes offline after an I/O error, `on_damage` when one needs a repair.
-    """
+    """Owns the partitions of one broker."""
 
     def __init__(
         self,
@@ -66,8 +63,11 @@ class ReplicaManager:
     ) -> None:
         self.node_id = node_id = incarnation.node_id
         self.on_log_lost: Callbacks[()] = Callbacks()
+        """Runs when a replica's log goes offline after an I/O error."""
         self.on_copy_needed: Callbacks[TopicIdPartition, str, bool] = Callbacks()
+        """Runs with the arguments of `copy_again`."""
         self.on_damage: Callbacks[Partition] = Callbacks()
+        """Runs when a replica needs a repair."""
         self.partitions: dict[TopicIdPartition, Partition] = {}
         self.stray_logs = StrayLogs(directory)
         self.replaced_logs = ReplacedLogs(directory, self.stray_logs)
@@ -75,7 +75,7 @@ class ReplicaManager:
         self._unconfirmed: dict[PartitionLog, int] = {}
         self._directory = directory
         self.open_logs = directory.logs.values()
-        """Also those that have no role yet."""
+        """All open logs, including those that have no role yet."""
         self._high_watermarks = StoredHighWatermarks(directory, incarnation, self.partitions)
         self.save_high_watermarks = self._high_watermarks.save_high_watermarks
         self.find_lost_logs = self._high_watermarks.find_lost_logs
@@ -96,11 +96,11 @@ class ReplicaManager:
         self._following: dict[TopicIdPartition, ReplicaFetcher] = {}
         self._by_log: dict[PartitionLog, Partition] = {}
         self._tasks: asyncio.TaskGroup | None = None
-        self._not_made: dict[TopicIdPartition, None] = {}
+        self._failed_creations: dict[TopicIdPartition, None] = {}
         self._health_changed = asyncio.Event()
         self._isr_changes = isr_changes
-        self._leading = ReplicationQuota(node_id, clock)
-        self._catching_up = ReplicationQuota(node_id, clock)
+        self._leader_quota = ReplicationQuota(node_id, clock)
+        self._follower_quota = ReplicationQuota(node_id, clock)
         self.disk_guard = DiskGuard(directory.disk, disk_reserve_bytes)
 
     async def run_replication(self) -> None:
@@ -117,7 +117,7 @@ class ReplicaManager:
 
     async def serve_follower(self, stream: PeerStream) -> None:
         """Serve one follower broker's stream until it breaks."""
-        session = LeaderSession(stream, self, self._clock, self._leading)
+        session = LeaderSession(stream, self, self._clock, self._leader_quota)
         await session.serve_follower()
 
     def led(self) -> Iterator[Partition]:
@@ -144,33 +144,33 @@ class ReplicaManager:
         """
         if identity in self.partitions:
             return True
-        found = self._directory.get(str(identity.topic_id), identity.partition)
-        if found is None:
+        opened = self._directory.get(str(identity.topic_id), identity.partition)
+        if opened is None:
             return False
-        found.reconfigure(config)
-        self._add(identity, topic, found)
+        opened.reconfigure(config)
+        self._add(identity, topic, opened)
         return True
 
-    async def prepare(self, wanted: Iterable[tuple[TopicIdPartition, str, LogConfig]]) -> None:
+    async def prepare(self, replicas: Iterable[tuple[TopicIdPartition, str, LogConfig]]) -> None:
         """Open the logs of these replicas, creating new ones durably.
 
         Does not raise: a replica whose log cannot be opened is skipped and the error is logged.
         """
-        missing = [each for each in wanted if not self.adopt(*each)]
-        made = await self._directory.create_logs(
+        missing = [replica for replica in replicas if not self.adopt(*replica)]
+        created = await self._directory.create_logs(
             [
                 (LogIdentity(topic, str(identity.topic_id), identity.partition), config)
                 for identity, topic, config in missing
             ],
             now_ms=self._clock.wall_ms(),
         )
-        for (identity, topic, _), opened in zip(missing, made, strict=True):
+        for (identity, topic, _), opened in zip(missing, created, strict=True):
             if isinstance(opened, PartitionLog):
-                self._not_made.pop(identity, None)
+                self._failed_creations.pop(identity, None)
                 self._add(identity, topic, opened)
-            elif identity not in self._not_made:
+            elif identity not in self._failed_creations:
                 # Retried every few seconds, logged once.
-                self._not_made[identity] = None
+                self._failed_creations[identity] = None
                 self._lines.write(
                     logging.ERROR,
                     "replica cannot be created yet",
@@ -245,7 +245,7 @@ class ReplicaManager:
         partition = self.partitions.pop(identity, None)
         if partition is not None:
             del self._by_log[partition.log]
-            partition.close_replica()
+            partition.close()
 
     def copy_again(self, identity: TopicIdPartition, reason: str, *, may_be_in_sync: bool = True) -> None:
         """Replace a follower's log, or one that cannot be opened, with a new copy (`failover/log_replacement`).
@@ -259,25 +259,25 @@ class ReplicaManager:
         """Remove replicas and their data. `leaving` maps each to the reason."""
         for identity, reason in leaving.items():
             self.retire(identity)
-            self._not_made.pop(identity, None)
+            self._failed_creations.pop(identity, None)
             topic_id, number = str(identity.topic_id), identity.partition
-            found = self._directory.get(topic_id, number)
-            if found is None:
+            opened = self._directory.get(topic_id, number)
+            if opened is None:
                 continue
             try:
                 await self._directory.delete_log(topic_id, number)
             except OttlaError as error:
-                log.error("replica data could not be deleted", folder=found.folder, error=str(error))
+                log.error("replica data could not be deleted", folder=opened.folder, error=str(error))
             else:
                 self._lines.write(
-                    logging.INFO, "replica removed", folder=found.folder, topic_id=topic_id, reason=reason
+                    logging.INFO, "replica removed", folder=opened.folder, topic_id=topic_id, reason=reason
                 )
 
     async def set_aside(self, leaving: Mapping[TopicIdPartition, str]) -> None:
         """Remove replicas but keep their logs as stray logs. `leaving` maps each to the reason."""
         for identity, reason in leaving.items():
             self.retire(identity)
-            self._not_made.pop(identity, None)
+            self._failed_creations.pop(identity, None)
             try:
                 stray = await self.stray_logs.add(str(identity.topic_id), identity.partition)
             except OttlaError as error:
@@ -358,7 +358,7 @@ class ReplicaManager:
         """Send this broker's new epoch to the leaders that it follows."""
         self._high_watermarks.forget_lost_ends()
         for fetcher in self._fetchers.values():
-            fetcher.introduce_again()
+            fetcher.send_broker_epoch()
 
     def set_lag_time_max(self, lag_time_max_ms: int) -> None:
         """Set `replica.lag.time.max.ms`."""
@@ -366,16 +366,16 @@ class ReplicaManager:
 
     def throttle(self, leading: Throttle, following: Throttle) -> None:
         """Limit how fast the listed replicas catch up, separately for leaders and followers on this node (KIP-73)."""
-        if leading != self._leading.throttle:
-            topic_ids = leading.listed.keys() | self._leading.throttle.listed.keys()
-            self._leading.change(leading)
+        if leading != self._leader_quota.throttle:
+            topic_ids = leading.listed.keys() | self._leader_quota.throttle.listed.keys()
+            self._leader_quota.change(leading)
             for partition in self.led():
                 if partition.identity.topic_id in topic_ids:
                     # Wake up followers that were throttled.
                     partition.on_append.run()
-        if following != self._catching_up.throttle:
-            topic_ids = following.listed.keys() | self._catching_up.throttle.listed.keys()
-            self._catching_up.change(following)
+        if following != self._follower_quota.throttle:
+            topic_ids = following.listed.keys() | self._follower_quota.throttle.listed.keys()
+            self._follower_quota.change(following)
             for fetcher in self._fetchers.values():
                 fetcher.throttle_changed(topic_ids)
 
@@ -442,14 +442,14 @@ class ReplicaManager:
         fetcher = self._fetchers.get(peer)
         if fetcher is None:
             fetcher = ReplicaFetcher(
-                self._network,
-                peer,
-                self._incarnation,
-                self,
-                self._clock,
-                self._rng,
-                self._catching_up,
-                self.truncations,
+                network=self._network,
+                peer=peer,
+                incarnation=self._incarnation,
+                replicas=self,
+                clock=self._clock,
+                rng=self._rng,
+                quota=self._follower_quota,
+                truncations=self.truncations,
             )
             self._fetchers[peer] = fetcher
             if self._tasks is not None:

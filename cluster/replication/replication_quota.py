@@ -16,21 +16,19 @@ from ottla.kraft.metadata.config_engine import INT64_MAX
 
 BURST_S = 1.0
 """The burst, as a duration: this many seconds' worth of bytes may be sent at once."""
-SHORTEST_WAIT_S = 0.02
+MIN_WAIT_S = 0.02
 """The shortest wait, so that an exhausted quota is not polled every few bytes."""
 
 Key = TypeVar("Key", bound=Hashable)
 
 
 class Throttle(NamedTuple):
-    """A limit for replicas that are being moved (KIP-73).
-
-    rate: bytes per second for all listed replicas together.
-    listed: topic id -> `0:1,0:2`, each a partition and the node of its replica, or `*`.
-    """
+    """A limit for replicas that are being moved (KIP-73)."""
 
     rate: int
+    """Bytes per second for all listed replicas together."""
     listed: Mapping[UUID, str]
+    """By topic id: `0:1,0:2`, each a partition and the node of its replica, or `*`."""
 
 
 class ReplicationQuota:
@@ -40,7 +38,7 @@ class ReplicationQuota:
         self._node_id = node_id
         self._now_ms = clock.now_ms
         self._throttle = Throttle(INT64_MAX, {})
-        self._left = 0.0
+        self._remaining_bytes = 0.0
         self._at_ms = 0
 
     @property
@@ -51,10 +49,10 @@ class ReplicationQuota:
     def change(self, throttle: Throttle) -> None:
         """Apply a new limit."""
         self._throttle = throttle
-        self._left = throttle.rate * BURST_S
+        self._remaining_bytes = throttle.rate * BURST_S
         self._at_ms = self._now_ms()
 
-    def slows(self, identity: TopicIdPartition) -> bool:
+    def is_throttled(self, identity: TopicIdPartition) -> bool:
         """Return whether the replica is listed and a limit is set."""
         rate, listed = self._throttle
         replicas = listed.get(identity.topic_id)
@@ -67,22 +65,22 @@ class ReplicationQuota:
     def left(self) -> int:
         """Return the bytes that may be sent now; 0 or less means none."""
         now_ms, rate = self._now_ms(), self._throttle.rate
-        self._left = min(rate * BURST_S, self._left + rate * (now_ms - self._at_ms) / 1000)
+        self._remaining_bytes = min(rate * BURST_S, self._remaining_bytes + rate * (now_ms - self._at_ms) / 1000)
         self._at_ms = now_ms
-        return int(self._left)
+        return int(self._remaining_bytes)
 
     def charge_bytes(self, count: int) -> None:
         """Deduct sent bytes. They may exceed the quota, because batches are sent whole."""
-        self._left -= count
+        self._remaining_bytes -= count
 
     @property
     def wait_s(self) -> float | None:
         """Return the seconds until the next attempt, or None to wait for a settings change."""
         rate = self._throttle.rate
-        return max(SHORTEST_WAIT_S, (1 - self.left) / rate) if rate else None
+        return max(MIN_WAIT_S, (1 - self.left) / rate) if rate else None
 
 
-class QuotaLine(Generic[Key]):
+class QuotaQueue(Generic[Key]):
     """A FIFO queue of keys that wait for a quota on one stream. `serve` is called with the next key."""
 
     def __init__(self, quota: ReplicationQuota, serve: Callable[[Key], None]) -> None:
@@ -117,9 +115,9 @@ class QuotaLine(Generic[Key]):
                 return
             # The limit was raised.
             self._timer.cancel()
-        self._timer = loop.call_later(wait_s, self._due)
+        self._timer = loop.call_later(wait_s, self._serve_next)
 
-    def _due(self) -> None:
+    def _serve_next(self) -> None:
         self._timer = None
         # Serve only as many as the quota allows: more would have to wait again.
         turns = -(-self._quota.left // GRANT_BYTES)

@@ -18,7 +18,7 @@ class TruncationGuard:
     """Decides which truncations may remove acknowledged records, and copies these records first."""
 
     def __init__(self, stray_logs: StrayLogs, reserve_bytes: int) -> None:
-        """reserve_bytes: the disk space that a copy must leave free."""
+        """Create a guard whose copies leave `reserve_bytes` of the disk free."""
         self._stray_logs = stray_logs
         self._reserve_bytes = reserve_bytes
         self._lines = RateLimitedLogger(log)

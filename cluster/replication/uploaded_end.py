@@ -78,10 +78,10 @@ def diverged_offset(partition: Partition, unclean_epoch: int) -> int | None:
     return first_difference(log.leader_epochs(), remote.epochs, offsets) if remote.chains else None
 
 
-def first_difference(ours: Sequence[tuple[int, int]], theirs: Sequence[tuple[int, int]], offsets: range) -> int | None:
+def first_difference(local: Sequence[tuple[int, int]], remote: Sequence[tuple[int, int]], offsets: range) -> int | None:
     """Return the first of these offsets at which two logs are known to have different leader epochs. Pure."""
-    histories = LeaderEpochs(ours), LeaderEpochs(theirs)
-    for offset in sorted({offsets.start, *(start for _, start in (*ours, *theirs))}):
+    histories = LeaderEpochs(local), LeaderEpochs(remote)
+    for offset in sorted({offsets.start, *(start for _, start in (*local, *remote))}):
         epochs = {history.epoch_at(offset) for history in histories}
         if offset in offsets and len(epochs - {UNDEFINED_EPOCH}) == 2:
             return offset

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ottla.cluster.listeners.http.health import ReadyPage, ReadyStatePage
-from ottla.cluster.replication.disk_guard import FILLED_BYTES_S, POLL_MAX_S, POLL_S, RESERVE_BYTES
+from ottla.cluster.replication.disk_guard import MAX_FILL_BYTES_PER_S, POLL_MAX_S, POLL_S, RESERVE_BYTES
 from ottla.cluster.services.fetch import FetchPosition
 from ottla.cluster.services.produce import ACKS_ALL
 from ottla.errors import OttlaError
@@ -24,7 +24,7 @@ async def start(seed: int, **settings: int) -> SimCluster:
     """Start a cluster with one partition, on disks so small that the nodes check their free space often."""
     cluster = await one_partition.start(seed, **settings)
     for node_id in (1, 2, 3):
-        cluster.node(node_id).disk.capacity = int(POLL_S * FILLED_BYTES_S)
+        cluster.node(node_id).disk.capacity = int(POLL_S * MAX_FILL_BYTES_PER_S)
     await asyncio.sleep(POLL_MAX_S)
     return cluster
 

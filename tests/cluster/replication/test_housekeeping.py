@@ -158,7 +158,7 @@ async def test_a_replica_that_goes_away_meanwhile_disturbs_nothing(steps: int) -
     for _ in range(steps):
         await asyncio.sleep(0)
     manager.partitions.pop(going.identity)
-    going.close_replica()
+    going.close()
     await going.log.close(clean=False)
     await tidying
     assert values(staying) == [b"6", b"7", b"8", b"9"]

@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 import pytest
 
-from ottla.cluster.replication.isr_proposals import REST_S, IsrAnswer, IsrProposals, RequestedIsr
+from ottla.cluster.replication.isr_proposals import REFUSAL_BACKOFF_S, IsrAnswer, IsrProposals, RequestedIsr
 from ottla.cluster.replication.partition import Partition, TopicIdPartition
 from ottla.errors import ErrorCode, OttlaError
 from ottla.lab.loop import simulate
@@ -95,15 +95,15 @@ async def test_a_stale_proposal_is_retried_until_newer_metadata_arrives(code: Er
     running = asyncio.get_running_loop().create_task(proposals.send_proposals())
     state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
     proposals.consider_join(partition)
-    await asyncio.sleep(REST_S / 2)
+    await asyncio.sleep(REFUSAL_BACKOFF_S / 2)
     assert [each.doubtful for each in controller.asked] == [False]
-    await asyncio.sleep(REST_S)
+    await asyncio.sleep(REFUSAL_BACKOFF_S)
     assert [each.doubtful for each in controller.asked] == [False, True]
     controller.answers = [code]
     proposals._requeue([(partition, controller.asked[0])])
     await until(lambda: len(controller.asked) == 3, 1.0, "another refusal")
     state.metadata_changed(partition_epoch=2, replicas=(1, 2), isr=(1, 2), now_ms=0)
-    await asyncio.sleep(2 * REST_S)
+    await asyncio.sleep(2 * REFUSAL_BACKOFF_S)
     assert len(controller.asked) == 3
     running.cancel()
 
@@ -135,9 +135,9 @@ async def test_a_rejected_join_is_proposed_again_after_a_backoff() -> None:
     proposals.consider_join(partition)
     await until(lambda: controller.asked and not state.in_flight, 1.0, "the refusal")
     proposals.consider_join(partition)
-    await asyncio.sleep(REST_S / 2)
+    await asyncio.sleep(REFUSAL_BACKOFF_S / 2)
     assert len(controller.asked) == 1
-    await asyncio.sleep(REST_S)
+    await asyncio.sleep(REFUSAL_BACKOFF_S)
     assert len(controller.asked) == 2
     running.cancel()
 
@@ -157,7 +157,7 @@ async def test_a_member_that_was_fenced_is_removed_at_once_where_records_wait_fo
     for partition in (waiting, idle, healthy):
         proposals.consider_release(partition)
     await until(lambda: controller.asked != [], 1.0, "a proposal")
-    await asyncio.sleep(REST_S)
+    await asyncio.sleep(REFUSAL_BACKOFF_S)
     assert [dict(each.members) for each in controller.asked] == [{1: -1}]
     assert waiting.leader().in_flight
     running.cancel()
@@ -177,7 +177,7 @@ async def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time()
         state.follower_acked(2, 0, log_end_offset=0, broker_epoch=20, now_ms=0)
         proposals.consider_join(partition)
     await until(lambda: len(controller.asked) == 3000, 1.0, "the first refusals")
-    await asyncio.sleep(REST_S + 1.0)
+    await asyncio.sleep(REFUSAL_BACKOFF_S + 1.0)
     assert 3500 < len(controller.asked) <= 4100
     await asyncio.sleep(3.0)
     assert 6000 < len(controller.asked) <= 7100
@@ -185,7 +185,7 @@ async def test_thousands_of_refused_joiners_are_proposed_again_a_few_at_a_time()
     asked = len(controller.asked)
     for partition in partitions:
         proposals.consider_join(partition)
-    await asyncio.sleep(REST_S / 2)
+    await asyncio.sleep(REFUSAL_BACKOFF_S / 2)
     assert len(controller.asked) >= asked + 2900
     running.cancel()
 
@@ -203,7 +203,7 @@ async def test_a_new_replica_does_not_inherit_the_backoff_of_the_old_one() -> No
         proposals.consider_join(partition)
         await asyncio.sleep(0.01)
         if partition is before:
-            partition.close_replica()
+            partition.close()
     assert len(controller.asked) == 2
     assert after.leader().in_flight
     running.cancel()

@@ -158,7 +158,7 @@ def test_the_reserve_of_the_disk_is_left_to_the_metadata() -> None:
 
 
 async def test_a_waiter_of_a_closed_or_broken_replica_is_told() -> None:
-    for end in (Partition.close_replica, lambda each: each.went_offline(OSError(errno.EIO, "bad"))):
+    for end in (Partition.close, lambda each: each.went_offline(OSError(errno.EIO, "bad"))):
         partition = replica(1)
         lead(partition, 1)
         done = partition.committed(put(partition, batch()))

@@ -31,7 +31,7 @@ async def test_a_broker_that_registers_again_is_known_by_its_new_epoch() -> None
         await pair.equal()
         assert state.followers[2].broker_epoch == 20
         pair.broker_epoch = 21
-        pair.fetcher.introduce_again()
+        pair.fetcher.send_broker_epoch()
         await until(lambda: state.followers[2].broker_epoch == 21, 1.0, "the new epoch")
         assert state.followers[2].end_offset == 1
         assert pair.streams == 1

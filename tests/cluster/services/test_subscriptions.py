@@ -65,7 +65,7 @@ def test_a_subscription_follows_a_replaced_replica() -> None:
     harness.subscriptions.add(at(0))
     harness.take_all()
     before, harness.partition = harness.partition, leading()
-    before.close_replica()
+    before.close()
     harness.take_all()
     append(harness.partition, b"a")
     assert harness.take_all() == [1]
