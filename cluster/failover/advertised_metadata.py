@@ -24,7 +24,7 @@ class AdvertisedMetadata:
         self._metadata = metadata
         self._clock = clock
         self._newest = EMPTY_IMAGE
-        self._without_own = EMPTY_IMAGE
+        self._without_own_leaderships = EMPTY_IMAGE
 
     @property
     def stale(self) -> bool:
@@ -58,8 +58,8 @@ class AdvertisedMetadata:
         if not self.stale:
             return newest
         if self._newest is not newest:
-            self._newest, self._without_own = newest, without_leader(newest, self._node_id)
-        return self._without_own
+            self._newest, self._without_own_leaderships = newest, without_leader(newest, self._node_id)
+        return self._without_own_leaderships
 
 
 def without_leader(image: MetadataImage, node_id: int) -> MetadataImage:
@@ -67,16 +67,16 @@ def without_leader(image: MetadataImage, node_id: int) -> MetadataImage:
     topics = [_without_leader(topic, node_id) for topic in image.topics_by_id.values()]
     return msgspec.structs.replace(
         image,
-        topics_by_id={each.topic_id: each for each in topics},
-        topics_by_name={each.name: each for each in topics},
+        topics_by_id={topic.topic_id: topic for topic in topics},
+        topics_by_name={topic.name: topic for topic in topics},
     )
 
 
 def _without_leader(topic: TopicImage, node_id: int) -> TopicImage:
-    if all(each.leader != node_id for each in topic.partitions.values()):
+    if all(partition.leader != node_id for partition in topic.partitions.values()):
         return topic
     partitions = {
-        number: msgspec.structs.replace(each, leader=-1) if each.leader == node_id else each
-        for number, each in topic.partitions.items()
+        number: msgspec.structs.replace(partition, leader=-1) if partition.leader == node_id else partition
+        for number, partition in topic.partitions.items()
     }
     return msgspec.structs.replace(topic, partitions=partitions)

@@ -25,7 +25,7 @@ log = get_logger("lease")
 
 REGISTER_TIMEOUT_S = 5.0
 REGISTER_PAUSE_S = 0.1
-ASKING_MAX = 4
+MAX_HEARTBEATS_IN_FLIGHT = 4
 """The maximum number of unanswered heartbeats. When a busy controller answers slowly, the next heartbeat does not wait
 for the answer, which still renews the lease.
 """
@@ -57,7 +57,9 @@ class BrokerLease:
         suspect_ms: int,
     ) -> None:
         self.on_begin: Callbacks[()] = Callbacks()
+        """Runs when `holds` has become true."""
         self.on_end: Callbacks[()] = Callbacks()
+        """Runs when `holds` has become false."""
         self.on_service: Callbacks[bool] = Callbacks()
         """Runs with the new value of `in_service`."""
         self.on_registration: Callbacks[()] = Callbacks()
@@ -79,25 +81,26 @@ class BrokerLease:
         self._end_ms = -1
         self._deposed_ms: int | None = None
         self._registered_ms = 0
-        # When this broker last changed its wish to be fenced: answers to earlier heartbeats do not reflect it.
-        self._wished_ms = -1
+        # When this broker last began or ceased to ask to be fenced. Answers to earlier heartbeats do not reflect that.
+        self._fence_request_ms = -1
         self._fenced = True
         self._phase = _Phase.SERVING
         self.on_stop_answer: Callbacks[str] = Callbacks()
         """Runs with the controller's answer after `ask_to_stop`: what this broker must wait for, or ""."""
-        self._gave_up = False
+        self._has_failed_log = False
         self.is_disk_full = False
-        self._behind = False
+        self._is_metadata_behind = False
         self.is_disk_stalled = False
-        self._soon = asyncio.Event()
+        self._heartbeat_due = asyncio.Event()
         self._held = False
+        """The value of `holds` that the callbacks have last reported."""
         self.in_service = False
         """Whether other nodes count on this broker: it has a lease, is not fenced, and has not asked to be."""
-        self._look_at_end = asyncio.Event()
-        self._unknown = False
+        self._end_changed = asyncio.Event()
+        self._must_register = False
         self._logged_failure = False
         self._logged_expiry = False
-        self._asking: dict[asyncio.Task[None], None] = {}
+        self._heartbeats_in_flight: dict[asyncio.Task[None], None] = {}
         self.full_brokers: Collection[int] = ()
         """The brokers whose disks are full, as of the controller's last answer."""
         self.health = HEALTHY
@@ -134,9 +137,9 @@ class BrokerLease:
         """
         if self._deposed_ms is None:
             self._deposed_ms = self._now_ms()
-        self._reckon_end()
-        self._look_at_end.set()
-        self._soon.set()
+        self._update_end()
+        self._end_changed.set()
+        self._heartbeat_due.set()
 
     @property
     def expired_ms(self) -> int:
@@ -152,24 +155,24 @@ class BrokerLease:
         """Ask with each heartbeat whether this broker may stop: see `on_stop_answer`."""
         if self._phase is _Phase.SERVING:
             self._phase = _Phase.ASKING_TO_STOP
-            self._soon.set()
+            self._heartbeat_due.set()
 
     def leave(self) -> None:
         """Request a controlled shutdown: leaderships move first, then `may_stop` is set."""
         self._phase = _Phase.LEAVING
-        self._soon.set()
+        self._heartbeat_due.set()
 
     def give_up(self) -> None:
         """Ask to be fenced until a restart, because this broker can no longer serve all its replicas."""
-        if not self._gave_up:
+        if not self._has_failed_log:
             log.error("asking to be fenced: a log has failed; restart this node once its disk works")
-        self._gave_up = True
-        self._wish_changed()
+        self._has_failed_log = True
+        self._fence_request_changed()
 
     def disk_full(self, full: bool) -> None:
         """Report whether the disk is full, so that brokers with free space take over leadership."""
         self.is_disk_full = full
-        self._soon.set()
+        self._heartbeat_due.set()
 
     def cannot_follow(self, behind: bool) -> None:
         """Ask to be fenced while this broker cannot apply the metadata log.
@@ -177,13 +180,13 @@ class BrokerLease:
         Without the metadata it would not learn about new leaders and would not follow them, and every commit would wait
         for it.
         """
-        self._behind = behind
-        self._wish_changed()
+        self._is_metadata_behind = behind
+        self._fence_request_changed()
 
     def disk_stalled(self, stalled: bool) -> None:
         """Ask to be fenced while the disk does not complete a sync."""
         self.is_disk_stalled = stalled
-        self._wish_changed()
+        self._fence_request_changed()
 
     async def released(self, timeout_s: float) -> bool:
         """Wait until the controller allows the shutdown.
@@ -213,7 +216,7 @@ class BrokerLease:
 
     def renew_soon(self) -> None:
         """Send the next heartbeat early because the controller should learn of a change."""
-        self._soon.set()
+        self._heartbeat_due.set()
 
     async def run_lease_renewals(self) -> None:
         """Register, then renew until cancelled. Raises the error of a permanent refusal."""
@@ -221,18 +224,18 @@ class BrokerLease:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_end())
             while True:
-                if self._unknown or self._incarnation.must_register_host:
-                    self._unknown = False
+                if self._must_register or self._incarnation.must_register_host:
+                    self._must_register = False
                     await self._register()
-                if len(self._asking) < ASKING_MAX:
-                    asking = tasks.create_task(self._renew())
-                    self._asking[asking] = None
-                    asking.add_done_callback(self._asking.pop)
+                if len(self._heartbeats_in_flight) < MAX_HEARTBEATS_IN_FLIGHT:
+                    heartbeat = tasks.create_task(self._renew())
+                    self._heartbeats_in_flight[heartbeat] = None
+                    heartbeat.add_done_callback(self._heartbeats_in_flight.pop)
                 await self._wait_for_next_heartbeat()
 
     @property
     def _wants_fence(self) -> bool:
-        return self._gave_up or self._behind or self.is_disk_stalled
+        return self._has_failed_log or self._is_metadata_behind or self.is_disk_stalled
 
     @property
     def _awaits_other_clocks(self) -> bool:
@@ -243,24 +246,24 @@ class BrokerLease:
     def _leaving(self) -> bool:
         return self._phase is _Phase.LEAVING
 
-    def _reckon_end(self) -> None:
+    def _update_end(self) -> None:
         if self._confirmed_ms is not None:
             self._end_ms = self._confirmed_ms + self._session_timeout_ms
         if self._deposed_ms is not None:
             self._end_ms = min(self._end_ms, self._deposed_ms + self._suspect_ms)
 
-    def _wish_changed(self) -> None:
-        self._wished_ms = self._now_ms()
-        self._reckon_service()
-        self._soon.set()
+    def _fence_request_changed(self) -> None:
+        self._fence_request_ms = self._now_ms()
+        self._update_in_service()
+        self._heartbeat_due.set()
 
-    def _reckon_service(self) -> None:
+    def _update_in_service(self) -> None:
         """Update `in_service`. When this broker asks to be fenced, the value changes before other nodes know."""
-        is_answered = self._confirmed_ms is not None and self._confirmed_ms > self._wished_ms
-        now = self._held and is_answered and not self._fenced and not self._wants_fence
-        if now is not self.in_service:
-            self.in_service = now
-            self.on_service.run(now)
+        is_answered = self._confirmed_ms is not None and self._confirmed_ms > self._fence_request_ms
+        in_service = self._held and is_answered and not self._fenced and not self._wants_fence
+        if in_service is not self.in_service:
+            self.in_service = in_service
+            self.on_service.run(in_service)
 
     async def _watch_end(self) -> None:
         """Run the callbacks when the lease begins and ends, for tasks that depend on it."""
@@ -271,33 +274,33 @@ class BrokerLease:
                     self._logged_expiry = True
                     log.warning("lease expired", effect="this node rejects reads and writes until it is renewed")
                 (self.on_begin if self._held else self.on_end).run()
-                self._reckon_service()
+                self._update_in_service()
             # If the lease was renewed meanwhile, check again when it would have ended.
             left_s = (self._end_ms + 1 - self._now_ms()) / 1000
             with suppress(TimeoutError):
                 async with asyncio.timeout((left_s if left_s > 0 else URGENT_S) if self._held else None):
-                    await self._look_at_end.wait()
-            self._look_at_end.clear()
+                    await self._end_changed.wait()
+            self._end_changed.clear()
 
     async def _wait_for_next_heartbeat(self) -> None:
         """Wait until the next heartbeat is due, counted from the last one whether it was answered or not."""
-        soon_s = self._heartbeat_interval_s / 2
+        wait_s = self._heartbeat_interval_s / 2
         if (self._fenced and not self._wants_fence) or (self._leaving and not self.may_stop.is_set()):
-            soon_s = min(soon_s, URGENT_S)
+            wait_s = min(wait_s, URGENT_S)
         elif self._phase is _Phase.ASKING_TO_STOP:
             # The controller reads all partitions for each answer, and all nodes of a host ask at the same time.
             nodes = self._metadata.image.hosts().nodes_on_host_of(self._incarnation.node_id)
-            soon_s = min(soon_s, 2 * URGENT_S * len(nodes))
+            wait_s = min(wait_s, 2 * URGENT_S * len(nodes))
         try:
-            async with asyncio.timeout(soon_s):
-                await self._soon.wait()
+            async with asyncio.timeout(wait_s):
+                await self._heartbeat_due.wait()
         except TimeoutError:
-            if soon_s == URGENT_S or self._asking:
+            if wait_s == URGENT_S or self._heartbeats_in_flight:
                 return
             with suppress(TimeoutError):
-                async with asyncio.timeout(soon_s):
-                    await self._soon.wait()
-        self._soon.clear()
+                async with asyncio.timeout(wait_s):
+                    await self._heartbeat_due.wait()
+        self._heartbeat_due.clear()
 
     async def _register(self) -> None:
         logged_reason = ""
@@ -336,48 +339,48 @@ class BrokerLease:
             measurements=self.measure(),
             is_intact=not self.has_damage(),
         )
-        asked_ms = self._now_ms()
+        sent_ms = self._now_ms()
         try:
             reply = await self._controller.call(request, self._session_timeout_ms / 2000)
         except OttlaError as error:
-            if request.broker_epoch != self._incarnation.broker_epoch or self._overtaken(asked_ms):
+            if request.broker_epoch != self._incarnation.broker_epoch or self._is_overtaken(sent_ms):
                 return
             if error.code in (ErrorCode.STALE_BROKER_EPOCH, ErrorCode.BROKER_ID_NOT_REGISTERED):
                 log.warning("registering again", reason=str(error))
-                self._unknown = True
-                self._soon.set()
+                self._must_register = True
+                self._heartbeat_due.set()
             elif not self._logged_failure:
                 self._logged_failure = True
                 log.warning("lease not renewed", reason=str(error))
             return
         assert isinstance(reply, HeartbeatReply), reply
         if request.broker_epoch == self._incarnation.broker_epoch:
-            self._clock.compared(reply, asked_ms, request.node_id)
-            self._handle_reply(reply, asked_ms)
+            self._clock.compared(reply, sent_ms, request.node_id)
+            self._handle_reply(reply, sent_ms)
             if request.asks_to_stop:
                 self.on_stop_answer.run(reply.stop_obstacle)
 
-    def _overtaken(self, asked_ms: int) -> bool:
+    def _is_overtaken(self, sent_ms: int) -> bool:
         """Return whether a later heartbeat was answered earlier."""
-        return self._confirmed_ms is not None and asked_ms < self._confirmed_ms
+        return self._confirmed_ms is not None and sent_ms < self._confirmed_ms
 
-    def _handle_reply(self, reply: HeartbeatReply, asked_ms: int) -> None:
-        if self._overtaken(asked_ms):
+    def _handle_reply(self, reply: HeartbeatReply, sent_ms: int) -> None:
+        if self._is_overtaken(sent_ms):
             return
         if self._logged_failure or self._logged_expiry:
             self._logged_failure = self._logged_expiry = False
             log.info("lease renewed")
         # Counted from the time of the request: the controller's session begins no earlier.
-        self._confirmed_ms = asked_ms
-        if self._deposed_ms is not None and asked_ms > self._deposed_ms:
+        self._confirmed_ms = sent_ms
+        if self._deposed_ms is not None and sent_ms > self._deposed_ms:
             self._deposed_ms = None
-        self._reckon_end()
+        self._update_end()
         if not self._held:
-            self._look_at_end.set()
+            self._end_changed.set()
         if reply.fenced != self._fenced and not self._leaving:
             log.info("fenced" if reply.fenced else "unfenced", broker_epoch=self._incarnation.broker_epoch)
         self._fenced = reply.fenced
-        self._reckon_service()
+        self._update_in_service()
         self.full_brokers = reply.full
         if reply.health != self.health:
             self.health = reply.health

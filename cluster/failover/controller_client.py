@@ -15,7 +15,7 @@ from ottla.kraft.metadata_cache import MetadataCache
 from ottla.kraft.quorum_controller import ControllerAnswer, QuorumController
 
 RETRY_S = 0.03
-MOVING = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
+RETRIABLE_CODES = frozenset({ErrorCode.NOT_CONTROLLER, ErrorCode.BROKER_NOT_AVAILABLE})
 """The codes of a node that is not the active controller any more, and of one that does not answer."""
 
 ASK_CONTROLLER: RpcMethod[ControllerRequest, ControllerAnswer] = RpcMethod(
@@ -37,7 +37,7 @@ class ControllerClient:
     def __init__(
         self, peers: PeerRpc, locator: ControllerLocator, controller: QuorumController, metadata: MetadataCache
     ) -> None:
-        """controller: this node's own controller, which answers when it is the active one."""
+        """Register for requests. `controller` is this node's own, which answers while it is the active one."""
         self._controllers = peers.register(ASK_CONTROLLER, self, locator)
         self._controller = controller
         self._metadata = metadata
@@ -56,7 +56,9 @@ class ControllerClient:
         # Not `call_target`: if the metadata does not arrive in time, another controller must answer.
         attempt = partial(self._attempt, request)
         try:
-            return await retry_with_backoff(attempt, timeout_s, ATTEMPT_S, retry_on=MOVING, max_pause_s=RETRY_S)
+            return await retry_with_backoff(
+                attempt, timeout_s, ATTEMPT_S, retry_on=RETRIABLE_CODES, max_pause_s=RETRY_S
+            )
         except RetryTimeoutError as error:
             raise ControllerUnavailableError(f"no active controller answered {error}") from None
 

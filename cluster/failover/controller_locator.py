@@ -37,32 +37,34 @@ class ControllerLocator:
         )
 
 
-def no_leader(node_id: int, voters: Collection[int], gone: Collection[int], emptied: Collection[int] = ()) -> str:
+def no_leader(
+    node_id: int, voters: Collection[int], unreachable: Collection[int], emptied: Collection[int] = ()
+) -> str:
     """Describe the voters, how many must be up, which ones are unreachable, and the solution.
 
-    gone: the nodes that `node_id` cannot reach. emptied: the nodes that have returned without their metadata log.
+    `emptied` are the nodes that have returned without their metadata log.
     """
     if not voters:
         return f"there is no controller: node {node_id} is new and has not joined a metadata quorum yet"
     needed = len(voters) // 2 + 1
-    missing = sorted(set(voters) & set(gone))
-    found = f"there is no controller: node {node_id} knows no leader of the metadata quorum. "
-    found += f"Of the quorum's voters ({in_words(sorted(voters))}), {needed} must be up"
+    missing = sorted(set(voters) & set(unreachable))
+    reason = f"there is no controller: node {node_id} knows no leader of the metadata quorum. "
+    reason += f"Of the quorum's voters ({in_words(sorted(voters))}), {needed} must be up"
     lost = sorted(set(voters) & set(emptied))
     if len(voters) - len(lost) < needed:
         return (
-            f"{found} with their metadata logs, but {in_words(lost)} lost theirs; start voters that still have "
+            f"{reason} with their metadata logs, but {in_words(lost)} lost theirs; start voters that still have "
             f"theirs, or, if there are none, stop node {node_id} and recover from its metadata: `ottla quorum recover`"
         )
     if len(voters) - len(missing) < needed:
         return (
-            f"{found}, but nodes {in_words(missing)} do not answer. Start them, and the cluster recovers by itself"
+            f"{reason}, but nodes {in_words(missing)} do not answer. Start them, and the cluster recovers by itself"
             if len(missing) > 1
-            else f"{found}, but node {missing[0]} does not answer. Start it, and the cluster recovers by itself"
+            else f"{reason}, but node {missing[0]} does not answer. Start it, and the cluster recovers by itself"
         )
     absent = f" (no answer from {in_words(missing)})" if missing else ""
     return (
-        f"{found}{absent} and reach each other; if no leader is elected within seconds, check their "
+        f"{reason}{absent} and reach each other; if no leader is elected within seconds, check their "
         f"logs, their network and `ottla quorum describe`"
     )
 

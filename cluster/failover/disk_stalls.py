@@ -45,7 +45,7 @@ class DiskStallDetector:
         self._lease = lease
 
     async def watch_syncs(self) -> None:
-        """Run until cancelled."""
+        """Ask to be fenced whenever a sync stalls, until cancelled."""
         metadata, partitions = _SyncTimer(), _SyncTimer()
         while True:
             await asyncio.sleep(CHECK_S)

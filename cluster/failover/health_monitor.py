@@ -39,7 +39,7 @@ BYTES_PER_MS, MS_PER_LOG = 10_000, 5
 class Stopwatch:
     """Times an operation that is repeated. Times are monotonic milliseconds.
 
-    slow_ms: an attempt in progress counts only after this time. Before that, it may turn out to be fast or slow.
+    An attempt in progress counts only after `slow_ms`. Before that, it may turn out to be fast or slow.
     """
 
     def __init__(self, slow_ms: int) -> None:
@@ -100,7 +100,7 @@ class HealthMonitor:
         self._pings: dict[int, Stopwatch] = {}
         self._loads_ms: deque[int] = deque(maxlen=LOAD_SECONDS)
         self._lacks_descriptors = False
-        self._probe_wanted = asyncio.Event()
+        self._probe_due = asyncio.Event()
 
     def measurements(self) -> Measurements:
         """Return the measurements for a heartbeat."""
@@ -128,7 +128,7 @@ class HealthMonitor:
         return health.present().relay(self._driver.node_id, node_id, filter(self._is_live_peer, image.brokers))
 
     async def run_measurements(self) -> None:
-        """Run until cancelled."""
+        """Measure the disk and the links until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._watch_syncs())
             tasks.create_task(self._probe_syncs())
@@ -178,7 +178,7 @@ class HealthMonitor:
             is_delayed = bool(was_syncing) if commit.syncs == syncs else commit.last_sync_ms >= SLOW_SYNC_MS
             is_delayed |= write is not None and write == self._driver.write_in_progress
             if self._lease.health.compares_syncs or is_delayed:
-                self._probe_wanted.set()
+                self._probe_due.set()
             is_slow = (self._syncs.shortest_ms(self._now_ms()) or 0) >= SLOW_SYNC_MS
             if is_slow and not was_slow:
                 self._lease.renew_soon()
@@ -186,8 +186,8 @@ class HealthMonitor:
 
     async def _probe_syncs(self) -> None:
         """Time syncs of one byte. Unlike those of the logs, they are the same work on every broker."""
-        while await self._probe_wanted.wait():
-            self._probe_wanted.clear()
+        while await self._probe_due.wait():
+            self._probe_due.clear()
             is_first = self._syncs.shortest_ms(self._now_ms()) is None
             try:
                 await self._probe_sync()

@@ -30,19 +30,19 @@ class IsrChannel:
         request = requests.AlterPartition(
             node_id=self._incarnation.node_id,
             broker_epoch=self._incarnation.broker_epoch,
-            proposals=tuple(self._asked(each) for each in proposals),
+            proposals=tuple(self._to_request(proposal) for proposal in proposals),
         )
         reply = await self._controller.call_once(request, TIMEOUT_S)
         assert isinstance(reply, PartitionsAltered), reply
         return [
             IsrAnswer(
-                TopicIdPartition(each.topic_id, each.partition),
-                ErrorCode(each.refusal.code) if each.refusal else ErrorCode.NONE,
+                TopicIdPartition(partition.topic_id, partition.partition),
+                ErrorCode(partition.refusal.code) if partition.refusal else ErrorCode.NONE,
             )
-            for each in reply.partitions
+            for partition in reply.partitions
         ]
 
-    def _asked(self, proposal: RequestedIsr) -> requests.IsrProposal:
+    def _to_request(self, proposal: RequestedIsr) -> requests.IsrProposal:
         own = self._incarnation
         return requests.IsrProposal(
             topic_id=proposal.identity.topic_id,

@@ -36,11 +36,14 @@ class LeaderLiveness:
     async def settled(
         self, leaders: Callable[[MetadataImage], Iterable[int]], limit_s: float = MAX_WAIT_S, *, ping: bool = True
     ) -> None:
-        """Wait up to `limit_s` while one of the `leaders` in the newest image may be dead. ping: test their links."""
-        wanted = set(leaders(self._metadata.image))
-        if self._links.broken.isdisjoint(wanted):
+        """Wait up to `limit_s` while one of the `leaders` in the newest image may be dead.
+
+        With `ping`, their links are tested first.
+        """
+        leader_ids = set(leaders(self._metadata.image))
+        if self._links.broken.isdisjoint(leader_ids):
             if ping:
-                await self._links.verify(sorted(wanted))
+                await self._links.verify(sorted(leader_ids))
             if self._all_live(leaders):
                 return
         changed = asyncio.Event()

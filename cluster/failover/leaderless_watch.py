@@ -30,9 +30,9 @@ from ottla.storage.partition_log import PartitionLog
 
 log = get_logger("controller")
 
-PAUSE_S = 0.02
+MIN_PAUSE_S = 0.02
 """The shortest time between two searches for such partitions: each one visits all partitions."""
-AGAIN_S = 0.5
+MAX_PAUSE_S = 0.5
 """The longest time between two searches while a partition has no leader. One that gets it sooner is not logged."""
 
 
@@ -93,7 +93,7 @@ class LeaderlessWatch:
         caller's: it may still copy records from the last leader.
         """
         try:
-            async with asyncio.timeout(AGAIN_S):
+            async with asyncio.timeout(MAX_PAUSE_S):
                 await self._metadata.applied(request.metadata_offset)
         except TimeoutError:
             message = f"node {self._incarnation.node_id} has older metadata than the controller"
@@ -107,12 +107,12 @@ class LeaderlessWatch:
         return LogEnds(self._incarnation.broker_epoch, [_log_end(opened) for opened in logs], damaged)
 
     async def watch_leaderless(self) -> None:
-        """Run until cancelled."""
+        """Elect leaders for partitions that have none, until cancelled."""
         while True:
             with suppress(TimeoutError):
-                async with asyncio.timeout(AGAIN_S if self._waits else None):
+                async with asyncio.timeout(MAX_PAUSE_S if self._waits else None):
                     await self._changed.wait()
-            await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(MIN_PAUSE_S)
             self._changed.clear()
             image, now_s = self._metadata.image, asyncio.get_running_loop().time()
             leaderless = leaderless_partitions(image, self._static) if self._controller.elected else []
@@ -151,11 +151,11 @@ class LeaderlessWatch:
         """Elect leaders for the partitions of which enough candidates answer. Raises NotControllerError."""
         request = GetLogEnds(image.offset, [(partition.topic_id, partition.number) for partition in partitions])
         async with asyncio.TaskGroup() as tasks:
-            asked = {
+            calls = {
                 node_id: tasks.create_task(self._brokers.call_or_none(node_id, request, ATTEMPT_S))
                 for node_id in sorted({replica for partition in partitions for replica in partition.live})
             }
-        replies = {node_id: reply for node_id, task in asked.items() if (reply := task.result()) is not None}
+        replies = {node_id: reply for node_id, task in calls.items() if (reply := task.result()) is not None}
         compared = {}
         for index, partition in enumerate(partitions):
             present = [replica for replica in partition.live if replica in replies]
@@ -196,7 +196,7 @@ class LeaderlessWatch:
     def _log_wait(self, partition: LeaderlessPartition, what: str, nodes: tuple[int, ...]) -> None:
         """Log what a partition waits for, whenever that changes."""
         wait = self._waits[partition.topic_id, partition.number]
-        if wait.logged != (what, nodes) and asyncio.get_running_loop().time() - wait.since_s >= AGAIN_S:
+        if wait.logged != (what, nodes) and asyncio.get_running_loop().time() - wait.since_s >= MAX_PAUSE_S:
             wait.logged = what, nodes
             event = f"no leader: waiting {what}"
             self._lines.write(logging.WARNING, event, partition=partition.name, nodes=list(nodes))

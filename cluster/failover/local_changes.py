@@ -22,22 +22,20 @@ class LocalReplica(NamedTuple):
 
 
 class LocalChanges(msgspec.Struct):
-    """The actions that a metadata change requires on this broker.
-
-    leaders, followers: replicas that start a leader epoch in that role (or are new here).
-    updated: replicas that this broker still leads in the same leader epoch, with a new ISR or assignment.
-    removed: replicas that are no longer assigned here.
-    deleted: replicas of deleted topics.
-    stray: replicas that are missing from the metadata although they were never removed, because part of the metadata
-    was lost. Their logs are kept.
-    """
+    """The actions that a metadata change requires on this broker."""
 
     leaders: list[LocalReplica] = msgspec.field(default_factory=list)
+    """Replicas that start a leader epoch as leaders, or are new here."""
     followers: list[LocalReplica] = msgspec.field(default_factory=list)
+    """Replicas that start a leader epoch as followers, or are new here."""
     updated: list[LocalReplica] = msgspec.field(default_factory=list)
+    """Replicas that this broker still leads in the same leader epoch, with a new ISR or assignment."""
     removed: list[TopicIdPartition] = msgspec.field(default_factory=list)
+    """Replicas that are no longer assigned here."""
     deleted: list[TopicIdPartition] = msgspec.field(default_factory=list)
+    """Replicas of deleted topics."""
     stray: list[TopicIdPartition] = msgspec.field(default_factory=list)
+    """Replicas that were never removed, but are missing because part of the metadata was lost. Their logs stay."""
 
     def __bool__(self) -> bool:
         """Return whether there is anything to do."""
@@ -67,18 +65,18 @@ def unassigned_logs(
 ) -> LocalChanges:
     """Decide at startup whether to delete or keep logs on the disk of `node_id` that `image` does not assign to it.
 
-    applied: the position up to which the node had applied the metadata log before, None when unknown. If `image`
+    `applied` is the position up to which the node had applied the metadata log, None when unknown. If `image`
     continues that log, the partition was deleted or moved while the node was down. Otherwise the metadata that listed
     it may have been lost.
     """
     changes = LocalChanges()
-    found = changes.stray
+    unassigned = changes.stray
     if applied is not None and image.continues(applied):
-        found = changes.removed
+        unassigned = changes.removed
     for identity in logs:
         partition = image.partition(*identity)
         if partition is None or node_id not in partition.replicas:
-            found.append(identity)
+            unassigned.append(identity)
     return changes
 
 

@@ -59,7 +59,7 @@ class LogReplacement:
         self._controller = controller
         self._incarnation = incarnation
         self._requests: dict[TopicIdPartition, _Request] = {}
-        self._once_assigned: set[ReplacedLog] = set()
+        self._seen_assigned: set[ReplacedLog] = set()
         self._lines = RateLimitedLogger(log)
         self._wake = asyncio.Event()
         replicas.on_copy_needed.add(self._add_request)
@@ -74,7 +74,7 @@ class LogReplacement:
             self._wake.set()
 
     async def run_replacements(self) -> None:
-        """Run until cancelled."""
+        """Replace the requested logs and remove obsolete ones, until cancelled."""
         while await self._wake.wait():
             self._wake.clear()
             try:
@@ -88,9 +88,9 @@ class LogReplacement:
                 self._wake.set()
 
     async def _replace(self, requests: dict[TopicIdPartition, _Request]) -> None:
-        """Raises OttlaError. The replicas then continue with the logs that they have."""
+        """Replace logs with empty ones. After an OttlaError, the replicas continue with the logs that they have."""
         image, node_id = self._metadata.image, self._incarnation.node_id
-        topics, epochs, counted_on = {}, {}, set()
+        topics, epochs, electable = {}, {}, set()
         for identity, request in requests.items():
             del self._requests[identity]
             partition = image.partition(*identity)
@@ -100,9 +100,9 @@ class LogReplacement:
                     # A log that cannot be opened may have records from before any unclean election.
                     epochs[identity] = 0
                 if request.may_be_in_sync or node_id in partition.isr or node_id in partition.elr:
-                    counted_on.add(identity)
+                    electable.add(identity)
         with self._follower.suspended(topics):
-            refused = counted_on - await self._discard(counted_on)
+            refused = electable - await self._discard(electable)
             for identity, topic in topics.items():
                 if identity not in refused:
                     log_identity = LogIdentity(topic, str(identity.topic_id), identity.partition)
@@ -128,15 +128,15 @@ class LogReplacement:
         """Delete an old log, or keep it as a stray log if the leader may lack its records. Raises OttlaError."""
         partition = self._metadata.image.partition(old.topic_id, old.partition)
         if partition is None or self._incarnation.node_id not in partition.replicas:
-            is_needed = self._follower.is_metadata_lost or old not in self._once_assigned
+            is_needed = self._follower.is_metadata_lost or old not in self._seen_assigned
         elif self._incarnation.node_id in partition.isr:
             is_needed = partition.unclean_epoch > old.leader_epoch
         else:
-            self._once_assigned.add(old)
+            self._seen_assigned.add(old)
             return
         if is_needed:
             folder = await self._old_logs.keep_as_stray(old)
             log.warning("stray log kept: a new copy may lack records of the log that it has replaced", folder=folder)
         else:
             await self._old_logs.delete_old(old)
-        self._once_assigned.discard(old)
+        self._seen_assigned.discard(old)

@@ -34,37 +34,37 @@ class TopicSettings:
         self._node_id = node_id
         self._static = static
         self._image = EMPTY_IMAGE
-        self._found: dict[str, ReplicaSettings] = {}
+        self._by_topic: dict[str, ReplicaSettings] = {}
 
     def of(self, topic: str, image: MetadataImage) -> ReplicaSettings:
         """Return the topic's settings in `image`."""
         self._forget_changed(image)
-        found = self._found.get(topic)
-        if found is None:
-            if len(self._found) > len(image.topics_by_name):
+        settings = self._by_topic.get(topic)
+        if settings is None:
+            if len(self._by_topic) > len(image.topics_by_name):
                 # Drop entries of deleted topics.
-                self._found.clear()
-            where = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
-            log = structs.replace(log_config(where), metadata_level=image.metadata_level)
+                self._by_topic.clear()
+            layers = config_layers(image, topic=topic, node_id=self._node_id, static=self._static)
+            log = structs.replace(log_config(layers), metadata_level=image.metadata_level)
             rules = rules_of(topic)
             if store_url(image) and rules.is_backed_up:
-                log = _with_object_store(log, where)
+                log = _with_object_store(log, layers)
             if rules.takes_copies:
                 log = structs.replace(log, max_message_bytes=MAX_BATCH_BYTES, message_timestamp_before_max_ms=INT64_MAX)
-            found = self._found[topic] = ReplicaSettings(log, topic_value(where, "min.insync.replicas"))
-        return found
+            settings = self._by_topic[topic] = ReplicaSettings(log, topic_value(layers, "min.insync.replicas"))
+        return settings
 
     def _forget_changed(self, image: MetadataImage) -> None:
         old, self._image = self._image, image
         if old.metadata_level != image.metadata_level:
-            self._found.clear()
+            self._by_topic.clear()
         if old.configs is image.configs:
             return
         changed = changed_configs(old.configs, image.configs)
         if changed[ResourceType.BROKER]:
-            self._found.clear()
+            self._by_topic.clear()
         for topic in changed[ResourceType.TOPIC]:
-            self._found.pop(topic, None)
+            self._by_topic.pop(topic, None)
 
 
 def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
@@ -74,29 +74,29 @@ def _with_object_store(log: LogConfig, layers: ConfigLayers) -> LogConfig:
     return structs.replace(log, is_backed_up=True, local_retention_ms=local_ms, local_retention_bytes=local_bytes)
 
 
-def log_config(found: ConfigLayers) -> LogConfig:
+def log_config(layers: ConfigLayers) -> LogConfig:
     """Build the log configuration of one replica from the metadata log and this node's configuration file."""
-    wanted = topic_config(found)
+    config = topic_config(layers)
     # An fsync of every record satisfies any limit on the records that wait for one.
-    limits_unflushed = min(wanted.flush_messages, wanted.flush_ms) < INT64_MAX
+    limits_unflushed = min(config.flush_messages, config.flush_ms) < INT64_MAX
     return LogConfig(
-        segment_bytes=wanted.segment_bytes,
-        segment_ms=wanted.segment_ms,
-        index_interval_bytes=wanted.index_interval_bytes,
-        segment_index_bytes=wanted.segment_index_bytes,
-        max_message_bytes=wanted.max_message_bytes,
-        retention_ms=wanted.retention_ms,
-        retention_bytes=max(wanted.retention_bytes, -1),
-        compression_type=wanted.compression_type,
-        cleanup_policy=("compact,delete" if wanted.cleanup_policy == "delete,compact" else wanted.cleanup_policy),
-        delete_retention_ms=wanted.delete_retention_ms,
-        min_cleanable_dirty_ratio=wanted.min_cleanable_dirty_ratio,
-        min_compaction_lag_ms=wanted.min_compaction_lag_ms,
-        max_compaction_lag_ms=wanted.max_compaction_lag_ms,
-        message_timestamp_type=wanted.message_timestamp_type,
-        message_timestamp_after_max_ms=wanted.message_timestamp_after_max_ms,
-        message_timestamp_before_max_ms=wanted.message_timestamp_before_max_ms,
-        records_check_enable=wanted.records_check_enable,
-        producer_id_expiration_ms=broker_value(found, "producer.id.expiration.ms"),
-        flush="sync" if limits_unflushed else wanted.flush_policy,
+        segment_bytes=config.segment_bytes,
+        segment_ms=config.segment_ms,
+        index_interval_bytes=config.index_interval_bytes,
+        segment_index_bytes=config.segment_index_bytes,
+        max_message_bytes=config.max_message_bytes,
+        retention_ms=config.retention_ms,
+        retention_bytes=max(config.retention_bytes, -1),
+        compression_type=config.compression_type,
+        cleanup_policy=("compact,delete" if config.cleanup_policy == "delete,compact" else config.cleanup_policy),
+        delete_retention_ms=config.delete_retention_ms,
+        min_cleanable_dirty_ratio=config.min_cleanable_dirty_ratio,
+        min_compaction_lag_ms=config.min_compaction_lag_ms,
+        max_compaction_lag_ms=config.max_compaction_lag_ms,
+        message_timestamp_type=config.message_timestamp_type,
+        message_timestamp_after_max_ms=config.message_timestamp_after_max_ms,
+        message_timestamp_before_max_ms=config.message_timestamp_before_max_ms,
+        records_check_enable=config.records_check_enable,
+        producer_id_expiration_ms=broker_value(layers, "producer.id.expiration.ms"),
+        flush="sync" if limits_unflushed else config.flush_policy,
     )

@@ -36,22 +36,23 @@ MAX_PARTITIONS_PER_STEP = 50
 
 
 class _Missing(NamedTuple):
-    """A replica whose log must be created.
-
-    cause: why this broker leads it, if it does. since_ms: monotonic. offset: of the metadata that assigned it.
-    """
+    """A replica whose log must be created."""
 
     topic: str
     cause: str
+    """Why this broker leads it, if it does."""
     since_ms: int
+    """When it was assigned, on the monotonic clock."""
     offset: int
+    """The offset of the metadata that assigned it."""
 
 
 class _Leaving(NamedTuple):
-    """A replica that is no longer served. stray: its log is kept."""
+    """A replica that is no longer served."""
 
     reason: str
     stray: bool = False
+    """Whether its log is kept as a stray log."""
 
 
 class MetadataFollower:
@@ -118,8 +119,8 @@ class MetadataFollower:
         unconfirmed = False
         while True:
             try:
-                again = self._missing or not self._saved or unconfirmed
-                async with asyncio.timeout(RETRY_MISSING_S if again else None):
+                must_retry = self._missing or not self._saved or unconfirmed
+                async with asyncio.timeout(RETRY_MISSING_S if must_retry else None):
                     await self._wake.wait()
             except TimeoutError:
                 pass
@@ -133,7 +134,7 @@ class MetadataFollower:
             unknown |= unconfirmed
             async with asyncio.TaskGroup() as tasks:
                 saved = tasks.create_task(self._replicas.save_applied(None if unknown else applied))
-                await self._make_missing(applied.offset, saved)
+                await self._create_missing(applied.offset, saved)
             self._saved = saved.result()
 
     def _apply_image(self, image: MetadataImage) -> None:
@@ -148,12 +149,7 @@ class MetadataFollower:
             self._wake.set()
         is_reconfigured = old.configs is not image.configs or old.metadata_level != image.metadata_level
         reconfigured = self._configure(old) if is_reconfigured or old is EMPTY_IMAGE else []
-        remote_changes = [
-            TopicIdPartition(topic_id, number)
-            for topic_id, logs in (image.remote_logs.items() if old.remote_logs is not image.remote_logs else ())
-            if logs is not old.remote_logs.get(topic_id)
-            for number in logs
-        ]
+        remote_changes = _changed_remote_logs(old, image)
         for identity in remote_changes:
             self._update_remote_log(identity)
         changes = local_changes(old, image, self._node_id)
@@ -176,10 +172,10 @@ class MetadataFollower:
         self.is_metadata_lost = applied is None or not self._image.continues(applied)
         if self.is_metadata_lost:
             self._replicas.metadata_was_lost()
-        found = unassigned_logs(self._replicas.logs(), self._image, self._node_id, applied)
-        for identity in found.removed:
+        unassigned = unassigned_logs(self._replicas.logs(), self._image, self._node_id, applied)
+        for identity in unassigned.removed:
             self._leave(identity, "it was deleted or reassigned while this node was down")
-        for identity in found.stray:
+        for identity in unassigned.stray:
             self._leave(identity, LOST_METADATA, stray=True)
         # Even when nothing is removed, the position must be stored.
         self._wake.set()
@@ -198,7 +194,7 @@ class MetadataFollower:
             before = old.partition(*replica.identity)
             cause = self._cause(old, before)
             # Logs of new replicas are created in the background: one image may add thousands.
-            if before is not None and self._is_here(replica):
+            if before is not None and self._has_log(replica):
                 self._begin_epoch(replica)
                 leading.append((replica, cause))
             else:
@@ -215,7 +211,7 @@ class MetadataFollower:
         self._leaving[identity] = _Leaving(reason, stray)
         self._wake.set()
 
-    def _is_here(self, replica: LocalReplica) -> bool:
+    def _has_log(self, replica: LocalReplica) -> bool:
         """Return whether a replica can take a role at once: its log is neither being deleted nor created."""
         identity, topic, _ = replica
         if identity in self._leaving or identity in self._missing:
@@ -245,42 +241,46 @@ class MetadataFollower:
 
     async def _remove_leaving(self) -> None:
         while self._leaving:
-            some = dict(islice(self._leaving.items(), MAX_PARTITIONS_PER_STEP))
-            await self._replicas.set_aside({identity: each.reason for identity, each in some.items() if each.stray})
-            await self._replicas.delete({identity: each.reason for identity, each in some.items() if not each.stray})
-            for identity in some:
+            batch = dict(islice(self._leaving.items(), MAX_PARTITIONS_PER_STEP))
+            await self._replicas.set_aside(
+                {identity: leaving.reason for identity, leaving in batch.items() if leaving.stray}
+            )
+            await self._replicas.delete(
+                {identity: leaving.reason for identity, leaving in batch.items() if not leaving.stray}
+            )
+            for identity in batch:
                 del self._leaving[identity]
 
-    async def _make_missing(self, applied: int, saved: asyncio.Task[bool]) -> None:
+    async def _create_missing(self, applied: int, saved: asyncio.Task[bool]) -> None:
         """Create the logs that do not exist yet, or could not be created last time (a full disk, for example).
 
         applied: the metadata offset that counts as applied after a power loss, once `saved` confirms that it is
         durable. Until then no log accepts records, and logs assigned after it must wait: if that metadata were lost,
         they would look as if they had been deleted.
         """
-        missing = tuple(each for each, found in self._missing.items() if found.offset <= applied)
+        missing = tuple(identity for identity, replica in self._missing.items() if replica.offset <= applied)
         begun = []
-        since_ms = min((each.since_ms for each in self._missing.values()), default=0)
+        since_ms = min((replica.since_ms for replica in self._missing.values()), default=0)
         for first in range(0, len(missing), MAX_PARTITIONS_PER_STEP):
-            some = missing[first : first + MAX_PARTITIONS_PER_STEP]
-            begun += await self._make_some(some, saved)
-            self.pending_logs.end_pending(some)
+            batch = missing[first : first + MAX_PARTITIONS_PER_STEP]
+            begun += await self._create_logs(batch, saved)
+            self.pending_logs.end_pending(batch)
         self._log_leaderships(begun, self._now_ms() - since_ms)
         if not await saved:
             return
         # A damaged log, or one without disk space, must not block access to replicas on other nodes.
         led = {
-            each: found
-            for each in missing
-            if each in self._missing
-            and not self._must_wait(each)
-            and (found := self._image.partition(*each))
-            and found.leader == self._node_id
+            identity: registration
+            for identity in missing
+            if identity in self._missing
+            and not self._must_wait(identity)
+            and (registration := self._image.partition(*identity))
+            and registration.leader == self._node_id
         }
         if led:
             await self._replicas.request_new_leaders(led)
 
-    async def _make_some(
+    async def _create_logs(
         self, missing: Sequence[TopicIdPartition], saved: asyncio.Task[bool]
     ) -> list[tuple[LocalReplica, str]]:
         """Create these logs and give their replicas their roles once the assignment is durable (`saved`).
@@ -288,33 +288,33 @@ class MetadataFollower:
         Returns the replicas with the causes of their roles.
         """
         await self._replicas.prepare(
-            (identity, each.topic, self._log_config(each.topic))
+            (identity, pending.topic, self._log_config(pending.topic))
             for identity in missing
-            if (each := self._missing.get(identity)) and not self._must_wait(identity)
+            if (pending := self._missing.get(identity)) and not self._must_wait(identity)
         )
         if not await saved:
             return []
         begun = []
         for identity in missing:
             # The metadata may have changed: use the role in the newest image, unless the log must be deleted first.
-            found = self._image.partition(*identity)
-            if self._must_wait(identity) or identity not in self._replicas.partitions or not found:
+            registration = self._image.partition(*identity)
+            if self._must_wait(identity) or identity not in self._replicas.partitions or not registration:
                 continue
-            each = self._missing.pop(identity)
-            replica = LocalReplica(identity, each.topic, found)
+            pending = self._missing.pop(identity)
+            replica = LocalReplica(identity, pending.topic, registration)
             # The settings may have changed as well.
-            self._replicas.partitions[identity].log.reconfigure(self._log_config(each.topic))
+            self._replicas.partitions[identity].log.reconfigure(self._log_config(pending.topic))
             self._begin_epoch(replica)
-            begun.append((replica, each.cause))
+            begun.append((replica, pending.cause))
         if begun:
             self.on_roles.run(self._image)
         return begun
 
     def _configure(self, old: MetadataImage) -> list[Partition]:
         """Apply changed settings, except `min.insync.replicas`. Returns the replicas that they concern."""
-        found = config_layers(self._image, node_id=self._node_id, static=self._static)
-        self._replicas.set_lag_time_max(broker_value(found, "replica.lag.time.max.ms"))
-        self._replicas.throttle(throttle(self._image, found, "leader"), throttle(self._image, found, "follower"))
+        layers = config_layers(self._image, node_id=self._node_id, static=self._static)
+        self._replicas.set_lag_time_max(broker_value(layers, "replica.lag.time.max.ms"))
+        self._replicas.throttle(throttle(self._image, layers, "leader"), throttle(self._image, layers, "follower"))
         changed = changed_configs(old.configs, self._image.configs)
         if old is EMPTY_IMAGE or old.metadata_level != self._image.metadata_level or changed[ResourceType.BROKER]:
             topics: Iterable[str] = self._image.topics_by_name
@@ -366,6 +366,18 @@ class MetadataFollower:
         return f"moved from broker {previous}"
 
 
+def _changed_remote_logs(old: MetadataImage, new: MetadataImage) -> list[TopicIdPartition]:
+    """Return the partitions of the topics whose remote logs differ between two images."""
+    if old.remote_logs is new.remote_logs:
+        return []
+    return [
+        TopicIdPartition(topic_id, number)
+        for topic_id, logs in new.remote_logs.items()
+        if logs is not old.remote_logs.get(topic_id)
+        for number in logs
+    ]
+
+
 def _eligible(image: MetadataImage) -> set[tuple[int, int]]:
     """Return the node id and broker epoch of the brokers that may be in an ISR."""
-    return {(each.node_id, each.broker_epoch) for each in image.brokers.values() if each.eligible}
+    return {(broker.node_id, broker.broker_epoch) for broker in image.brokers.values() if broker.eligible}

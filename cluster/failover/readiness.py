@@ -11,10 +11,11 @@ from ottla.kraft.metadata_cache import Metadata
 
 
 class ReadinessCheck(NamedTuple):
-    """One condition for readiness. reason: why it is not met, as text; "" when it is."""
+    """One condition for readiness."""
 
     name: str
     reason: str
+    """Why it is not met; empty when it is."""
 
 
 class Readiness:
@@ -63,11 +64,11 @@ class Readiness:
         """Return why the node's start is not complete, so that no other node should stop yet. Once that is "", it stays
         so: a later lag must not make a supervisor restart the node.
         """
-        reason = "" if self._has_started else self.reason or self._in_sync()
+        reason = "" if self._has_started else self.reason or self._lag_reason()
         self._has_started = not reason
         return reason
 
-    def _in_sync(self) -> str:
+    def _lag_reason(self) -> str:
         node_id = self._driver.node_id
         lagging = [
             (topic.name, number)
@@ -85,27 +86,27 @@ class Readiness:
         """Return all checks; one that explains others comes first."""
         return [
             ReadinessCheck("stopping", "the node was asked to stop" if self._stopping else ""),
-            ReadinessCheck("lease", self._leased()),
-            ReadinessCheck("unfenced", self._unfenced()),
+            ReadinessCheck("lease", self._lease_reason()),
+            ReadinessCheck("unfenced", self._fenced_reason()),
             ReadinessCheck("listeners", "" if self._listeners_open else "the listeners for clients are not open yet"),
         ]
 
-    def _leased(self) -> str:
+    def _lease_reason(self) -> str:
         if self._lease.holds:
             return ""
         if self._lease.registered.is_set():
-            found = "the node's lease has expired, so other nodes may lead its partitions; "
+            prefix = "the node's lease has expired, so other nodes may lead its partitions; "
         else:
-            found = "not in the cluster yet: "
+            prefix = "not in the cluster yet: "
         leader_id = self._driver.node.leader_id
         if leader_id is None:
-            return found + self._controller.why_missing
-        return f"{found}node {leader_id} leads the metadata quorum and has not answered"
+            return prefix + self._controller.why_missing
+        return f"{prefix}node {leader_id} leads the metadata quorum and has not answered"
 
-    def _unfenced(self) -> str:
+    def _fenced_reason(self) -> str:
         if self._lease.unfenced.is_set():
             return ""
-        lost = [each.name for each in self._replicas.partitions.values() if each.offline]
+        lost = [partition.name for partition in self._replicas.partitions.values() if partition.offline]
         if lost:
             return f"fenced, other nodes lead: {len(lost)} logs are lost here, including {lost[0]}"
         if self._lease.is_disk_stalled:

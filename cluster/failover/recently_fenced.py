@@ -9,7 +9,7 @@ listed (KAFKA-20673).
 from ottla.common.clock import Clock
 from ottla.kraft.metadata.image import MetadataImage
 
-KEPT_MS = 60_000
+LISTED_MS = 60_000
 
 
 class RecentlyFenced:
@@ -33,5 +33,5 @@ class RecentlyFenced:
 
     def nodes(self) -> set[int]:
         """Return the brokers that were fenced less than a minute ago."""
-        after_ms = self._now_ms() - KEPT_MS
+        after_ms = self._now_ms() - LISTED_MS
         return {node_id for node_id, when_ms in self._fenced_ms.items() if when_ms > after_ms}

@@ -6,11 +6,8 @@ from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.records import ResourceType
 
 
-def throttle(image: MetadataImage, found: ConfigLayers, role: str) -> Throttle:
-    """Return the throttle for a node's replicas in the role `leader` or `follower`.
-
-    found: this node's effective settings.
-    """
+def throttle(image: MetadataImage, layers: ConfigLayers, role: str) -> Throttle:
+    """Return the throttle for a node's replicas in the role `leader` or `follower`, given the node's settings."""
     key = f"{role}.replication.throttled.replicas"
     listed = {}
     for resource, values in image.configs.items():
@@ -19,4 +16,4 @@ def throttle(image: MetadataImage, found: ConfigLayers, role: str) -> Throttle:
             topic = image.topics_by_name.get(resource.name)
             if topic is not None:
                 listed[topic.topic_id] = replicas
-    return Throttle(broker_value(found, f"{role}.replication.throttled.rate"), listed)
+    return Throttle(broker_value(layers, f"{role}.replication.throttled.rate"), listed)

@@ -8,7 +8,7 @@ import pytest
 import structlog.testing
 
 from ottla.cluster.clocks.cluster_clock import ClusterClock, LocalSystemClock
-from ottla.cluster.failover.broker_lease import ASKING_MAX, BrokerLease
+from ottla.cluster.failover.broker_lease import MAX_HEARTBEATS_IN_FLIGHT, BrokerLease
 from ottla.errors import ErrorCode, OttlaError
 from ottla.kraft.metadata.errors import (
     DuplicateBrokerRegistrationError,
@@ -200,7 +200,7 @@ def test_late_responses_keep_a_lease_alive() -> None:
         while loop.time() < end_s:
             assert lease.holds
             await asyncio.sleep(0.01)
-        assert 2 < controller.asked_at_once <= ASKING_MAX
+        assert 2 < controller.asked_at_once <= MAX_HEARTBEATS_IN_FLIGHT
 
     run(work)
 

@@ -4,7 +4,7 @@ import asyncio
 from unittest.mock import AsyncMock, Mock
 from uuid import UUID
 
-from ottla.cluster.failover.recently_fenced import KEPT_MS, RecentlyFenced
+from ottla.cluster.failover.recently_fenced import LISTED_MS, RecentlyFenced
 from ottla.cluster.listeners.kafka.apis.metadata import KafkaMetadata
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.authorization.authorizer import AllowAll
@@ -37,7 +37,7 @@ def test_a_fenced_broker_is_listed_for_a_minute_unless_it_returns() -> None:
     assert recent.nodes() == set()
     recent.metadata_changed(both, one)
     assert recent.nodes() == {2}
-    clock.seconds += KEPT_MS / 1000
+    clock.seconds += LISTED_MS / 1000
     assert recent.nodes() == set()
     recent.metadata_changed(one, both)
     recent.metadata_changed(both, one)
