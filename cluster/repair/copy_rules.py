@@ -64,36 +64,36 @@ def judge(own: ReplicaState, offsets: range, copy: ReplicaCopy | None) -> Verdic
     """Judge the answer to a request for `offsets`, which are the rest of a damaged range; None if there was none."""
     if copy is None:
         return Verdict.SILENT
-    other = copy.state
-    if not other.start_offset <= offsets.start < other.end_offset:
-        return Verdict.INCOMPATIBLE if other.has_old_log else Verdict.ABSENT
+    source = copy.state
+    if not source.start_offset <= offsets.start < source.end_offset:
+        return Verdict.INCOMPATIBLE if source.has_old_log else Verdict.ABSENT
     if copy.is_damaged:
         return Verdict.DAMAGED
-    if not offsets.start < copy.next_offset <= min(offsets.stop, other.high_watermark):
+    if not offsets.start < copy.next_offset <= min(offsets.stop, source.high_watermark):
         return Verdict.NOT_YET
-    is_same = _has_same_history(own, other, copy.next_offset - 1, offsets.stop)
+    is_same = _has_same_history(own, source, copy.next_offset - 1, offsets.stop)
     if is_same is False:
         return Verdict.ABSENT
-    return Verdict.USABLE if is_same and _is_compacted_alike(own, other, offsets.start) else Verdict.INCOMPATIBLE
+    return Verdict.USABLE if is_same and _is_compacted_alike(own, source, offsets.start) else Verdict.INCOMPATIBLE
 
 
-def _has_same_history(own: ReplicaState, other: ReplicaState, last_offset: int, intact_offset: int) -> bool | None:
+def _has_same_history(own: ReplicaState, source: ReplicaState, last_offset: int, intact_offset: int) -> bool | None:
     """Compare the leader epochs at the copy's last offset, or after the damage. Returns None if they are unknown."""
-    own_epochs, other_epochs = LeaderEpochs(own.epochs), LeaderEpochs(other.epochs)
+    own_epochs, source_epochs = LeaderEpochs(own.epochs), LeaderEpochs(source.epochs)
     lowest, highest = own_epochs.epoch_at(last_offset), own_epochs.epoch_at(intact_offset)
     if highest == UNDEFINED_EPOCH:
         return None
-    if intact_offset < min(own.end_offset, other.end_offset) and highest == other_epochs.epoch_at(intact_offset):
+    if intact_offset < min(own.end_offset, source.end_offset) and highest == source_epochs.epoch_at(intact_offset):
         return True
     # Any epoch between those of the intact batches may have begun within the damage.
-    return lowest <= other_epochs.epoch_at(last_offset) <= (highest if own.may_lack_epochs else lowest)
+    return lowest <= source_epochs.epoch_at(last_offset) <= (highest if own.may_lack_epochs else lowest)
 
 
-def _is_compacted_alike(own: ReplicaState, other: ReplicaState, offset: int) -> bool:
+def _is_compacted_alike(own: ReplicaState, source: ReplicaState, offset: int) -> bool:
     """Return whether no record of either log can have lost its tombstone or its marker in the other."""
-    purged_offset = max(own.purged_offset, other.purged_offset)
+    purged_offset = max(own.purged_offset, source.purged_offset)
     if offset >= purged_offset:
         return True
     # A marker goes when later records have replaced those of its transaction. The other log may not have got that far.
-    has_transactions = own.has_transactions or other.has_transactions
-    return not has_transactions and min(own.compacted_offset, other.compacted_offset) >= purged_offset
+    has_transactions = own.has_transactions or source.has_transactions
+    return not has_transactions and min(own.compacted_offset, source.compacted_offset) >= purged_offset

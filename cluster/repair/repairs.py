@@ -35,9 +35,9 @@ PAUSE_MAX_S = 10.0
 PAUSE_PER_ATTEMPT = 4
 """After an attempt that has not ended the damage, the next one waits at least this many times as long as it took."""
 HAND_OVER_AFTER_S = 1.0
-"""A small segment is repaired sooner."""
-HAND_OVER_AGAIN_S = 10.0
-REPLACE_AGAIN_S = 2.0
+"""A damaged leader hands over after this time. A small segment is repaired sooner."""
+HAND_OVER_RETRY_S = 10.0
+REPLACE_RETRY_S = 2.0
 
 
 class DamageReport(NamedTuple):
@@ -58,7 +58,7 @@ class _Repair(Struct):
     hand_over_s: float
     pause_s: float = POLL_S
     error: str = ""
-    """Of the last attempt."""
+    """Why the last attempt failed; empty if it did not."""
     obstacles: dict[range, dict[int, Verdict]] = field(default_factory=dict)
     """For each range that the last attempt left, the nodes that may have a copy."""
 
@@ -81,7 +81,7 @@ class Repairs:
         self._copies = ReplicaCopies(replicas, metadata, rpc)
         self._repairs: dict[Partition, _Repair] = {}
         self._has_repairs = asyncio.Event()
-        self._turn = asyncio.Lock()
+        self._repair_lock = asyncio.Lock()
         self._lines = RateLimitedLogger(log, LASTING_S)
         self.repaired_segments = 0
         replicas.on_damage.add(self._add_repair)
@@ -93,13 +93,13 @@ class Repairs:
     def reports(self) -> Iterator[DamageReport]:
         """Yield the known damage of the open logs."""
         for partition, repair in list(self._repairs.items()):
-            if not self._is_here(partition) or not partition.log.is_damaged:
+            if not self._is_online(partition) or not partition.log.is_damaged:
                 continue
             # Without a damaged range, only the producer states are still being rebuilt.
             for offsets in partition.log.repair.damaged_offsets() or [range(0)]:
                 obstacles = repair.obstacles.get(offsets)
                 is_lost = obstacles == {} and isinstance(partition.role, LeaderState)
-                obstacle = "no replica has an intact copy" if obstacles == {} else _described(obstacles or {})
+                obstacle = "no replica has an intact copy" if obstacles == {} else _describe(obstacles or {})
                 yield DamageReport(partition, offsets, is_lost, obstacle or repair.error)
 
     def unreadable_logs(self) -> dict[TopicIdPartition, str]:
@@ -119,7 +119,7 @@ class Repairs:
         return len({report.partition for report in self.reports()}) + len(self.unreadable_logs())
 
     async def run_repairs(self) -> None:
-        """Run until cancelled."""
+        """Repair damaged replicas and replace unreadable logs, until cancelled."""
         loop = asyncio.get_running_loop()
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._run_handovers())
@@ -127,7 +127,7 @@ class Repairs:
             while await self._has_repairs.wait():
                 for partition, repair in list(self._repairs.items()):
                     if repair.due_s <= loop.time():
-                        async with self._turn:
+                        async with self._repair_lock:
                             await self._attempt(partition, repair)
                 await asyncio.sleep(POLL_S)
 
@@ -137,24 +137,24 @@ class Repairs:
         Raises InvalidRequestError unless every replica confirms that it has no intact copy, NotLeaderOrFollowerError,
         and the errors of a repair.
         """
-        named = f"offsets {offsets.start} to {offsets.stop - 1} of {partition.name}"
-        async with self._turn:
+        description = f"offsets {offsets.start} to {offsets.stop - 1} of {partition.name}"
+        async with self._repair_lock:
             epoch, repair = partition.leader().leader_epoch, partition.log.repair
             await repair.check_segments(RESERVE_BYTES)
             if offsets not in repair.damaged_offsets():
                 ranges = ", ".join(f"{damaged.start}-{damaged.stop - 1}" for damaged in repair.damaged_offsets()[:10])
-                raise InvalidRequestError(f"{named} are not a damaged range: it has {ranges or 'none'}")
+                raise InvalidRequestError(f"{description} are not a damaged range: it has {ranges or 'none'}")
             search = CopySearch(self._copies, partition)
             if await search.can_repair(offsets):
-                raise InvalidRequestError(f"another replica has some of the {named}: wait for the repair")
+                raise InvalidRequestError(f"another replica has some of the {description}: wait for the repair")
             if search.obstacles:
                 raise InvalidRequestError(
-                    f"{named} may not be lost: {_described(search.obstacles)}. Start a node that is down. To give up a "
-                    f"node's copy, remove its replica with `ottla topics reassign`"
+                    f"{description} may not be lost: {_describe(search.obstacles)}. Start a node that is down. "
+                    f"To give up a node's copy, remove its replica with `ottla topics reassign`"
                 )
             partition.leader_in(epoch)
             await repair.repair_segment(offsets.start, search.copies, RESERVE_BYTES, accepted=offsets)
-            log.warning("the loss of records was accepted", records=named)
+            log.warning("the loss of records was accepted", records=description)
             await repair.complete_producers()
             partition.wake_readers()
 
@@ -164,29 +164,29 @@ class Repairs:
             self._repairs[partition] = _Repair(now_s, now_s + HAND_OVER_AFTER_S)
             self._has_repairs.set()
 
-    def _is_here(self, partition: Partition) -> bool:
+    def _is_online(self, partition: Partition) -> bool:
         return self._replicas.partitions.get(partition.identity) is partition and partition.offline is None
 
     async def _attempt(self, partition: Partition, repair: _Repair) -> None:
         loop, repair.error = asyncio.get_running_loop(), ""
         began_s = loop.time()
         try:
-            if self._is_here(partition):
+            if self._is_online(partition):
                 await self._repair(partition, repair)
         except OttlaError as error:
             repair.error = str(error)
-            if self._is_here(partition):
+            if self._is_online(partition):
                 self._lines.write(logging.ERROR, "repair failed", partition=partition.name, error=repair.error)
-        if partition.log.offline is not None and self._is_here(partition):
+        if partition.log.offline is not None and self._is_online(partition):
             partition.went_offline(partition.log.offline)
-        if self._is_here(partition) and partition.log.repair.is_needed:
+        if self._is_online(partition) and partition.log.repair.is_needed:
             repair.due_s = loop.time() + max(repair.pause_s, PAUSE_PER_ATTEMPT * (loop.time() - began_s))
             repair.pause_s = min(2 * repair.pause_s, PAUSE_MAX_S)
             return
         del self._repairs[partition]
         if not self._repairs:
             self._has_repairs.clear()
-        if self._is_here(partition):
+        if self._is_online(partition):
             log.info("replica is intact again", partition=partition.name)
             partition.wake_readers()
 
@@ -233,7 +233,7 @@ class Repairs:
             await asyncio.sleep(POLL_S)
             for partition, repair in list(self._repairs.items()):
                 if isinstance(partition.role, LeaderState) and repair.hand_over_s <= loop.time():
-                    repair.hand_over_s = loop.time() + HAND_OVER_AGAIN_S
+                    repair.hand_over_s = loop.time() + HAND_OVER_RETRY_S
                     await self._hand_over(partition, partition.role)
 
     async def _hand_over(self, partition: Partition, state: LeaderState) -> None:
@@ -249,20 +249,21 @@ class Repairs:
         for node_id in sorted({*registration.isr, *(registration.elr if blocks_followers else ())} - {state.node_id}):
             copy = await self._copies.request_copy(node_id, partition)
             # Release 0.1.0 does not answer.
-            if node_id in registration.isr if copy is None else not copy.state.is_damaged:
+            can_lead = (node_id in registration.isr) if copy is None else not copy.state.is_damaged
+            if can_lead:
                 successors.append(node_id)
         if successors and partition.role is state and partition.log.is_damaged:
-            wanted = replace(registration, isr=(state.node_id, *successors))
-            await self._replicas.request_new_leaders({partition.identity: wanted})
+            proposal = replace(registration, isr=(state.node_id, *successors))
+            await self._replicas.request_new_leaders({partition.identity: proposal})
 
     async def _replace_unreadable_logs(self) -> None:
         # Logs fail only at the start. After a loss of metadata, the leader may lack their records.
         while self._replicas.has_unreadable_logs:
-            await asyncio.sleep(REPLACE_AGAIN_S)
+            await asyncio.sleep(REPLACE_RETRY_S)
             if self._follower.begun and not self._follower.is_metadata_lost:
                 for identity, error in self.unreadable_logs().items():
                     self._replicas.copy_again(identity, error)
 
 
-def _described(obstacles: dict[int, Verdict]) -> str:
+def _describe(obstacles: dict[int, Verdict]) -> str:
     return ", ".join(f"node {node_id} {verdict.value}" for node_id, verdict in sorted(obstacles.items()))

@@ -88,9 +88,10 @@ class ReplicaCopies:
                 f"node {self._replicas.node_id} has no usable replica of the partition", -1, -1
             )
         log, offset, state = partition.log, request.offset, self.state_of(partition)
-        for damaged in log.repair.damaged_offsets() if log.repair.is_checked else ():
-            if offset in damaged:
-                return ReplicaCopy(state, damaged.stop, is_damaged=True)
+        if log.repair.is_checked:
+            for damaged in log.repair.damaged_offsets():
+                if offset in damaged:
+                    return ReplicaCopy(state, damaged.stop, is_damaged=True)
         if not log.local_start_offset <= offset < min(request.end_offset, state.high_watermark):
             return ReplicaCopy(state, offset)
         try:

@@ -35,7 +35,7 @@ class ScrubPosition(msgspec.Struct, frozen=True):
     """The state of the current or the last scrub. Times are those of the wall clock."""
 
     began_ms: int
-    """Before the first scrub, the node's first start."""
+    """When the scrub began. Before the first one, this is the time of the node's first start."""
     completed_ms: int = 0
     """When the last scrub that could read every log ended; 0 if none has."""
     next_log: tuple[str, int] | None = None
@@ -60,9 +60,9 @@ class Scrub:
         self._busy_since_ms = 0
         self.position = self._load() or ScrubPosition(clock.wall_ms())
         self.read_bytes = 0
-        """Since the node has started."""
+        """The bytes that scrubs have read since the node has started."""
         self.remaining_bytes = 0
-        """An estimate for the current scrub."""
+        """An estimate of what the current scrub still has to read."""
 
     def _load(self) -> ScrubPosition | None:
         try:
@@ -85,7 +85,7 @@ class Scrub:
         self._wake.set()
 
     async def run_scrubs(self) -> None:
-        """Run until cancelled."""
+        """Scrub at the configured interval and on request, until cancelled."""
         while True:
             while self.position.next_log is not None:
                 await self._save()

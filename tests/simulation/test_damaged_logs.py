@@ -10,7 +10,7 @@ from ottla.client.cluster_check import check_cluster
 from ottla.client.errors import BrokerError
 from ottla.client.repair import find_damage, scrub_cluster
 from ottla.cluster.node.broker import Broker
-from ottla.cluster.repair.repairs import HAND_OVER_AGAIN_S
+from ottla.cluster.repair.repairs import HAND_OVER_RETRY_S
 from ottla.cluster.services.fetch import Isolation
 from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.produce import PartitionBatches
@@ -161,7 +161,7 @@ async def test_a_leader_that_cannot_read_hands_over_and_leads_again_when_it_can(
         assert await cluster.read() == RECORDS
         await cluster.until_in_sync()
         epoch = cluster.registration.leader_epoch
-        await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
+        await asyncio.sleep(2 * HAND_OVER_RETRY_S)
         assert (cluster.registration.leader, cluster.registration.leader_epoch) == (2, epoch)
         cluster.node(1).disk.fail_reads = 0
         await until(lambda: cluster.registration.leader == 1, LIMIT_S, "the preferred leader")
@@ -199,7 +199,7 @@ async def test_records_without_an_intact_copy_fail_the_check_until_their_loss_is
                 node.start()
             await cluster.until_in_sync()
             epoch = cluster.registration.leader_epoch
-            await asyncio.sleep(2 * HAND_OVER_AGAIN_S)
+            await asyncio.sleep(2 * HAND_OVER_RETRY_S)
             assert cluster.registration.leader_epoch == epoch
             (problem,) = (await check_cluster(bootstrap)).problems
             assert f"`ottla cluster accept-loss {TOPIC} --partition 0 --offsets 2-3`" in problem
