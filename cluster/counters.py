@@ -42,10 +42,10 @@ class TrafficCounters:
 
     def served(self, topic: str) -> TopicCounters:
         """Return the counters of a topic that this node has just served."""
-        found = self.topics.get(topic)
-        if found is None:
-            found = self.topics[topic] = TopicCounters()
-        return found
+        counters = self.topics.get(topic)
+        if counters is None:
+            counters = self.topics[topic] = TopicCounters()
+        return counters
 
     def refused(self, topic: str) -> TopicCounters:
         """Return the counters for a refused request. The client may have invented the topic name, so no new entry is
@@ -53,7 +53,7 @@ class TrafficCounters:
         """
         return self.topics.get(topic, self.others)
 
-    def keep(self, topics: Container[str]) -> None:
+    def retain_topics(self, topics: Container[str]) -> None:
         """Drop all other topics. The dropped counts stay in the total."""
         for topic in [topic for topic in self.topics if topic not in topics]:
             self.others.add(self.topics.pop(topic))
@@ -61,8 +61,8 @@ class TrafficCounters:
     def total(self) -> TopicCounters:
         """Return the sum over all topics, including deleted ones. It never decreases."""
         total = TopicCounters()
-        for each in (self.others, *self.topics.values()):
-            total.add(each)
+        for counters in (self.others, *self.topics.values()):
+            total.add(counters)
         return total
 
 
@@ -104,10 +104,10 @@ class RequestDurations:
 
     def took(self, name: str, duration_ns: int) -> None:
         """Record one answered request. The name comes from a fixed list, never from a client."""
-        found = self.durations.get(name)
-        if found is None:
-            found = self.durations[name] = Durations()
-        found.add(duration_ns)
+        durations = self.durations.get(name)
+        if durations is None:
+            durations = self.durations[name] = Durations()
+        durations.add(duration_ns)
 
 
 class TlsCounters:
@@ -138,9 +138,9 @@ class NodeCounters:
         self.isr_changes = IsrChanges()
         self.consumers = ConsumerCounters()
         self.tls: dict[str, TlsCounters] = {}
-        """By listener."""
+        """The counters of each listener with TLS, by its name."""
         self.audit: AuditCounters | None = None
-        """None on a node without security settings."""
+        """The counters of the audit log; None on a node without security settings."""
         self.commits = Durations()
         """Time until metadata records are committed and applied."""
         self.loop_delays = Durations()

@@ -20,18 +20,18 @@ def batches(
     Records that depend on each other form one batch, which is stored as a whole or not at all. If each record stands
     alone, they may be split over several batches.
     """
-    apart = all(each.stands_alone for each in records)
+    may_split = all(record.stands_alone for record in records)
     producer_id, epoch = producer or (-1, -1)
     build = partial(BatchBuilder.build, producer_id=producer_id, producer_epoch=epoch, transactional=bool(producer))
-    done, builder = bytearray(), BatchBuilder()
-    for each in records:
-        key, value = each.encoded()
+    encoded, builder = bytearray(), BatchBuilder()
+    for record in records:
+        key, value = record.encoded()
         size = RECORD_OVERHEAD_BYTES + len(key) + len(value or b"")
-        if apart and builder.count and builder.size + size > max_bytes:
-            done += build(builder)
+        if may_split and builder.count and builder.size + size > max_bytes:
+            encoded += build(builder)
             builder = BatchBuilder()
         builder.append(wall_ms, key, value)
-    return bytes(done + build(builder))
+    return bytes(encoded + build(builder))
 
 
 def stored_records(data: memoryview) -> Iterator[tuple[int, Record | Marker]]:

@@ -31,11 +31,11 @@ class Deadlines:
 
     def due(self, now_ms: int) -> list[str]:
         """Remove and return the keys that are due."""
-        found = []
+        keys = []
         while self._heap and self._heap[0][0] <= now_ms:
             at_ms, key = heapq.heappop(self._heap)
             # Skip entries that an earlier one has replaced.
             if self._next_ms.get(key) == at_ms:
                 del self._next_ms[key]
-                found.append(key)
-        return found
+                keys.append(key)
+        return keys

@@ -59,16 +59,16 @@ class CoordinatorRuntime(Generic[MachineT]):
         served: ServablePartitions,
         clock: Clock,
     ) -> None:
-        self._name = topic
-        self._guest = factory
+        self._topic_name = topic
+        self._factory = factory
         self._replicas = replicas
         self._served = served
         self._clock = clock
         self._topic: TopicImage | None = None
         self._shards: dict[TopicIdPartition, CoordinatorShard[MachineT]] = {}
         self._tasks: asyncio.TaskGroup | None = None
-        self._turn = asyncio.Lock()
-        self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
+        self._load_lock = asyncio.Lock()
+        self.on_committed: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
         """Runs when a shard has committed records of one key and applied them."""
         self.on_loaded: Callbacks[()] = Callbacks()
 
@@ -83,16 +83,16 @@ class CoordinatorRuntime(Generic[MachineT]):
         finally:
             self._tasks = None
             for shard in self._shards.values():
-                shard.close_shard()
+                shard.close()
 
     def roles_changed(self, image: MetadataImage) -> None:
         """Open and close shards after the replicas have taken the roles in an image."""
-        self._topic = image.topics_by_name.get(self._name)
+        self._topic = image.topics_by_name.get(self._topic_name)
         led = dict(self._led())
         for identity, shard in tuple(self._shards.items()):
             if led.get(identity) != shard.leader_epoch:
                 del self._shards[identity]
-                shard.close_shard()
+                shard.close()
         for identity in led:
             if identity not in self._shards:
                 self._start_shard(identity)
@@ -104,7 +104,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         """
         shards, self._shards = self._shards, {}
         for shard in shards.values():
-            shard.close_shard()
+            shard.close()
 
     def _led(self) -> Iterator[tuple[TopicIdPartition, int]]:
         if self._topic is None:
@@ -121,15 +121,15 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     def _start_shard(self, identity: TopicIdPartition) -> None:
         partition = self._replicas.partitions[identity]
-        shard = CoordinatorShard(partition, self._guest.new_machine(), self._replicas, self._clock)
-        shard.on_kept = self.on_kept
+        shard = CoordinatorShard(partition, self._factory.new_machine(), self._replicas, self._clock)
+        shard.on_committed = self.on_committed
         self._shards[identity] = shard
         if self._tasks is not None:
             self._tasks.create_task(self._load(shard))
 
     async def _load(self, shard: CoordinatorShard[MachineT]) -> None:
         try:
-            await shard.load(self._turn)
+            await shard.load(self._load_lock)
             self.on_loaded.run()
         except OttlaError as error:
             # The shard stays unavailable, because a part of its state is missing.
@@ -141,7 +141,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         await asyncio.sleep(RELOAD_PAUSE_S)
         await shard.wait_until(lambda: not shard.partition.log.is_damaged)
         if not shard.closed.is_set():
-            shard.close_shard()
+            shard.close()
             self._start_shard(shard.partition.identity)
 
     def shard(self, key: str) -> CoordinatorShard[MachineT]:
@@ -150,7 +150,7 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     def _existing_topic(self) -> TopicImage:
         if self._topic is None:
-            raise NotCoordinatorError(f"{self._name} does not exist yet: look up the coordinator")
+            raise NotCoordinatorError(f"{self._topic_name} does not exist yet: look up the coordinator")
         return self._topic
 
     def shard_at(self, number: int) -> CoordinatorShard[MachineT]:
@@ -158,7 +158,7 @@ class CoordinatorRuntime(Generic[MachineT]):
         self._require_role(number)
         shard = self._shards.get(TopicIdPartition(self._existing_topic().topic_id, number))
         if shard is None:
-            raise NotCoordinatorError(f"this node has just begun to lead {self._name}-{number}: try again")
+            raise NotCoordinatorError(f"this node has just begun to lead {self._topic_name}-{number}: try again")
         return shard
 
     def has(self, key: str) -> bool:
@@ -175,16 +175,16 @@ class CoordinatorRuntime(Generic[MachineT]):
 
     def served(self) -> list[CoordinatorShard[MachineT]]:
         """Return the shards that this broker may currently serve."""
-        found = []
+        shards = []
         for identity, shard in self._shards.items():
             with suppress(NotCoordinatorError):
                 self._require_role(identity.partition)
-                found.append(shard)
-        return found
+                shards.append(shard)
+        return shards
 
     def _require_role(self, number: int) -> None:
         """Raise NotCoordinatorError unless this broker may serve a partition as its leader."""
         try:
-            self._served.serve(self._name, number).leader()
+            self._served.serve(self._topic_name, number).leader()
         except OttlaError as error:
             raise NotCoordinatorError(str(error)) from None

@@ -47,7 +47,7 @@ log = get_logger("coordination")
 AnswerT = TypeVar("AnswerT")
 LOAD_BYTES = 1 << 20
 RECORDS_PER_STEP = 1000
-"""Takes two or three milliseconds."""
+"""One step of loading reads this many records, which takes two or three milliseconds."""
 
 
 class CoordinatorShard(Generic[MachineT]):
@@ -60,33 +60,33 @@ class CoordinatorShard(Generic[MachineT]):
         self._offset_tracker: TracksOffsets | None = machine if isinstance(machine, TracksOffsets) else None
         self._replicas = replicas
         self._clock = clock
-        self._tickets: dict[PendingReply[Any], asyncio.Future[Any]] = {}
-        self._numbers = count(1)
+        self._pending_replies: dict[PendingReply[Any], asyncio.Future[Any]] = {}
+        self._reply_numbers = count(1)
         self._deadlines = Deadlines()
         self._timer: asyncio.TimerHandle | None = None
         self._loaded = False
         self.closed = asyncio.Event()
-        self.on_kept: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
+        self.on_committed: Callbacks[MachineT, str, Sequence[Any]] = Callbacks()
         """Runs when records of one key are committed and the machine has applied them."""
 
     def _now(self) -> Timestamps:
         return Timestamps(self._clock.now_ms(), self._clock.wall_ms())
 
-    async def load(self, turn: asyncio.Lock) -> None:
+    async def load(self, load_lock: asyncio.Lock) -> None:
         """Read all stored records in steps.
 
-        Each step holds the lock `turn`, which the shards of a broker share, so that other tasks on the event loop
+        Each step holds `load_lock`, which the shards of a broker share, so that other tasks on the event loop
         wait for only one step at a time. Requests are answered only after everything read is committed.
         """
         began_ms, end = self._clock.now_ms(), self.partition.log.log_end_offset
-        steps, found = self._read(end), 0
+        steps, records = self._read(end), 0
         step: int | NotCachedError | None = 0
         while step is not None:
             if isinstance(step, NotCachedError):
                 await step.load()
             else:
-                found += step
-            async with turn:
+                records += step
+            async with load_lock:
                 if self.closed.is_set():
                     return
                 step = next(steps, None)
@@ -100,25 +100,25 @@ class CoordinatorShard(Generic[MachineT]):
             self._deadlines.add(key, at_ms)
         self._set_timer()
         took_ms = self._clock.now_ms() - began_ms
-        tell = log.info if found else log.debug
-        tell("coordinator loaded", partition=self.partition.name, records=found, took_ms=took_ms)
+        write_log = log.info if records else log.debug
+        write_log("coordinator loaded", partition=self.partition.name, records=records, took_ms=took_ms)
 
     def _read(self, end: int) -> Iterator[int | NotCachedError]:
         """Read everything before `end`, yielding the number of records after each step."""
-        offset, taken, now = self.partition.log.local_start_offset, 0, self._now()
+        offset, records, now = self.partition.log.local_start_offset, 0, self._now()
         while offset < end:
-            found = yield from read_in_steps(partial(self.partition.read, offset, LOAD_BYTES, end_offset=end))
-            for producer_id, record in stored_records(found.batches):
+            read = yield from read_in_steps(partial(self.partition.read, offset, LOAD_BYTES, end_offset=end))
+            for producer_id, record in stored_records(read.batches):
                 self._load_record(producer_id, record, now)
-                taken += 1
-                if taken == RECORDS_PER_STEP:
-                    yield taken
-                    taken, now = 0, self._now()
-            if not found.batches:
+                records += 1
+                if records == RECORDS_PER_STEP:
+                    yield records
+                    records, now = 0, self._now()
+            if not read.batches:
                 # Compaction has removed the rest.
                 break
-            offset = found.next_offset
-        yield taken
+            offset = read.next_offset
+        yield records
         for _ in self.machine.read_all():
             yield 0
 
@@ -142,22 +142,22 @@ class CoordinatorShard(Generic[MachineT]):
 
     async def wait_until(self, condition: Callable[[], bool]) -> None:
         """Wait until the shard is closed, or a condition holds after the partition has woken its readers."""
-        moved = asyncio.Event()
-        self.partition.on_commit.add(moved.set)
+        changed = asyncio.Event()
+        self.partition.on_commit.add(changed.set)
         try:
             while not condition() and not self.closed.is_set():
-                await moved.wait()
-                moved.clear()
+                await changed.wait()
+                changed.clear()
         finally:
-            self.partition.on_commit.discard(moved.set)
+            self.partition.on_commit.discard(changed.set)
 
-    def close_shard(self) -> None:
+    def close(self) -> None:
         """Stop because the leader epoch is over. Waiting requests fail, and clients look for the new coordinator."""
         self.closed.set()
         if self._timer is not None:
             self._timer.cancel()
-        tickets, self._tickets = self._tickets, {}
-        for future in tickets.values():
+        pending_replies, self._pending_replies = self._pending_replies, {}
+        for future in pending_replies.values():
             fail(future, self._not_coordinator())
         # Wake up the tasks that wait for the load.
         self.partition.wake_readers()
@@ -178,10 +178,10 @@ class CoordinatorShard(Generic[MachineT]):
 
     async def read_value_at(self, offset: int) -> bytes | None:
         """Return the value of a committed record, or None when compaction has removed it. Raises the log's errors."""
-        found = await read_without_blocking(
+        read = await read_without_blocking(
             partial(self.partition.read, offset, 1, end_offset=self.partition.high_watermark)
         )
-        for record in decode_batches(found.batches):
+        for record in decode_batches(read.batches):
             if record.offset == offset:
                 return record.value
         return None
@@ -189,13 +189,13 @@ class CoordinatorShard(Generic[MachineT]):
     async def call(self, request: CoordinatorRequest[MachineT, AnswerT]) -> AnswerT:
         """Process a request, store its records, and wait for the answer. Raises CoordinatorError."""
         machine = self.require_loaded()
-        pending_reply: PendingReply[AnswerT] = PendingReply(next(self._numbers))
+        pending_reply: PendingReply[AnswerT] = PendingReply(next(self._reply_numbers))
         future: asyncio.Future[AnswerT] = asyncio.get_running_loop().create_future()
-        self._tickets[pending_reply] = future
+        self._pending_replies[pending_reply] = future
         try:
             step = request.decide(machine, pending_reply, self._now())
         except OttlaError:
-            self._tickets.pop(pending_reply, None)
+            self._pending_replies.pop(pending_reply, None)
             raise
         key = request.key
         self._perform(step, key)
@@ -203,7 +203,7 @@ class CoordinatorShard(Generic[MachineT]):
         try:
             return await future
         finally:
-            self._tickets.pop(pending_reply, None)
+            self._pending_replies.pop(pending_reply, None)
 
     def submit_event(self, event: CoordinatorEvent[MachineT]) -> None:
         """Pass an event to the machine, if it is loaded."""
@@ -232,7 +232,7 @@ class CoordinatorShard(Generic[MachineT]):
         if self.closed.is_set():
             return
         if not step.records:
-            self._kept(step, key, -1)
+            self._apply_committed(step, key, -1)
             return
         now = self._now()
         data = batches(step.records, now.wall_ms, self.partition.log.config.max_message_bytes, step.producer)
@@ -240,7 +240,7 @@ class CoordinatorShard(Generic[MachineT]):
         try:
             appended = self._append(append, now)
         except OttlaError as error:
-            self._lost(step, error, key)
+            self._fail_step(step, error, key)
             return
         self._apply_when_committed(appended, step, key)
 
@@ -250,23 +250,23 @@ class CoordinatorShard(Generic[MachineT]):
         return appended
 
     def _apply_when_committed(self, appended: Appended, step: CoordinatorStep[Any], key: str | None) -> None:
-        done = self.partition.committed(appended)
-        if done is None:
-            self._kept(step, key, appended.base_offset)
+        committed = self.partition.committed(appended)
+        if committed is None:
+            self._apply_committed(step, key, appended.base_offset)
             return
 
         def settled(future: "asyncio.Future[None]") -> None:
             error = future.exception()
             if error is None:
-                self._kept(step, key, appended.base_offset)
+                self._apply_committed(step, key, appended.base_offset)
             else:
                 assert isinstance(error, OttlaError), error
-                self._lost(step, error, key)
+                self._fail_step(step, error, key)
 
-        done.add_done_callback(settled)
+        committed.add_done_callback(settled)
 
-    def _kept(self, step: CoordinatorStep[Any], key: str | None, offset: int) -> None:
-        """Apply a committed step. offset: the offset of its first record, or -1 if it has none."""
+    def _apply_committed(self, step: CoordinatorStep[Any], key: str | None, offset: int) -> None:
+        """Apply a committed step whose first record is at `offset`, which is -1 for a step without records."""
         if self.closed.is_set():
             return
         if self._offset_tracker is not None:
@@ -280,9 +280,9 @@ class CoordinatorShard(Generic[MachineT]):
             self._perform(step.on_commit(), key)
             self._schedule(key)
         if key is not None:
-            self.on_kept.run(self.machine, key, step.records)
+            self.on_committed.run(self.machine, key, step.records)
 
-    def _lost(self, step: CoordinatorStep[Any], error: OttlaError, key: str | None) -> None:
+    def _fail_step(self, step: CoordinatorStep[Any], error: OttlaError, key: str | None) -> None:
         if self.closed.is_set():
             return
         cause = self._cause(error)
@@ -301,7 +301,7 @@ class CoordinatorShard(Generic[MachineT]):
 
     def _send(self, answers: list[CoordinatorReply]) -> None:
         for pending_reply, response in answers:
-            future = self._tickets.pop(pending_reply, None)
+            future = self._pending_replies.pop(pending_reply, None)
             if future is None or future.done():
                 continue
             if isinstance(response, OttlaError):
@@ -324,9 +324,9 @@ class CoordinatorShard(Generic[MachineT]):
         first_ms = self._deadlines.first_ms
         if first_ms is not None:
             wait_s = max(first_ms - self._clock.now_ms(), 0) / 1000
-            self._timer = asyncio.get_running_loop().call_later(wait_s + 0.001, self._due)
+            self._timer = asyncio.get_running_loop().call_later(wait_s + 0.001, self._expire_due)
 
-    def _due(self) -> None:
+    def _expire_due(self) -> None:
         self._timer = None
         now = self._now()
         for key in self._deadlines.due(now.now_ms):

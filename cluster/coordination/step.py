@@ -33,15 +33,14 @@ class CoordinatorReply(NamedTuple):
 
 
 class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
-    """The decision of a state machine: records to store, answers to send, and follow-up steps.
-
-    `on_commit` changes the state once the records are committed; `on_failure` does so when they cannot be.
-    """
+    """The decision of a state machine: records to store, answers to send, and follow-up steps."""
 
     records: list[RecordT] = msgspec.field(default_factory=list)
     answers: list[CoordinatorReply] = msgspec.field(default_factory=list)
     on_commit: Callable[[], Self] | None = None
+    """Changes the state once the records are committed."""
     on_failure: Callable[[OttlaError], Self] | None = None
+    """Changes the state when the records cannot be committed."""
     producer: ProducerIdAndEpoch | None = None
     """The records belong to this producer's transaction (`JoinsTransactions`)."""
 
@@ -60,11 +59,11 @@ class CoordinatorStep(msgspec.Struct, Generic[RecordT]):
         self.answers[:0] = first.answers
         return self
 
-    def add_on_failure(self, then: Callable[[OttlaError], Self]) -> None:
+    def add_on_failure(self, on_failure: Callable[[OttlaError], Self]) -> None:
         """Add another step, with answers but no records, for the case that the records cannot be committed."""
         before = self.on_failure
         assert before is not None
-        self.on_failure = partial(_run_both, before, then)
+        self.on_failure = partial(_run_both, before, on_failure)
 
 
 def _run_both(first: Callable[[OttlaError], StepT], second: Callable[[OttlaError], StepT], cause: OttlaError) -> StepT:

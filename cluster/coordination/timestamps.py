@@ -4,7 +4,7 @@
 class Timestamps:
     """The time of one step on both clocks, shared by everything in the step.
 
-    now_ms: monotonic. wall_ms: since the Unix epoch, only for values stored in the log.
+    `now_ms` is monotonic. `wall_ms` counts from the Unix epoch, and is only for values that are stored in the log.
     """
 
     __slots__ = ("now_ms", "wall_ms")

@@ -67,7 +67,7 @@ class Coordinators:
         self._to_tell: dict[str, Coordinator] = {}
         self._telling_s = 0.0
         self._watches = MemberWatches()
-        self._runtime.on_kept.add(self._kept)
+        self._runtime.on_committed.add(self._kept)
         self.on_heartbeats_needed: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
 

@@ -64,7 +64,7 @@ class NodeSurvey:
         """Collect the facts now."""
         broker, now_s = self._broker, asyncio.get_running_loop().time()
         partitions = list(broker.replicas.partitions.values())
-        self._counters.traffic.keep(broker.image.topics_by_name)
+        self._counters.traffic.retain_topics(broker.image.topics_by_name)
         replicas = [_replica(each) async for each in in_slices(partitions)]
         # Copies, because a histogram that is written in several steps must be consistent.
         counted = self._counters.requests.durations

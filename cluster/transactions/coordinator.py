@@ -44,11 +44,12 @@ class TransactionStep(CoordinatorStep[TransactionRecord]):
 
 
 class Decision(NamedTuple):
-    """A prepared transaction, which needs markers. offset: the `applied_offset` once it was prepared."""
+    """A prepared transaction, which needs markers."""
 
     transactional_id: str
     metadata: TransactionMetadata
     offset: int
+    """The coordinator's `applied_offset` once it was prepared."""
 
 
 def _is_publish(transactional_id: str) -> bool:
@@ -240,17 +241,17 @@ class TransactionCoordinator:
                     return tombstones
         self._counters.refusals += 1
         if _is_publish(transactional_id):
-            what, remedy = "another atomic publish", "send fewer and larger requests"
+            subject, remedy = "another atomic publish", "send fewer and larger requests"
         elif before is None:
-            what, remedy = (
+            subject, remedy = (
                 "a new transactional id",
                 "let producers reuse their ids (Flink: the naming strategy POOLING)",
             )
         else:
-            what, remedy = "more partitions in open transactions", "use smaller transactions"
+            subject, remedy = "more partitions in open transactions", "use smaller transactions"
         raise CoordinatorFullError(
-            f"this coordinator has no room for {what}: this principal uses {self._owner_bytes[owner]} of {owner_max} "
-            f"bytes, and all use {self._total_bytes} of {total_max}; try again, and {remedy}"
+            f"this coordinator has no room for {subject}: this principal uses {self._owner_bytes[owner]} of "
+            f"{owner_max} bytes, and all use {self._total_bytes} of {total_max}; try again, and {remedy}"
         )
 
     # Producer ids.

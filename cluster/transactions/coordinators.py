@@ -67,7 +67,7 @@ class TransactionCoordinators:
         self._producer_ids = producer_ids
         self._lines = RateLimitedLogger(log, LASTING_S)
         self._changed = WeakValueDictionary[str, asyncio.Event]()
-        self.runtime.on_kept.add(self._records_committed)
+        self.runtime.on_committed.add(self._records_committed)
         self.runtime.on_loaded.add(self._loaded)
 
     def new_machine(self) -> TransactionCoordinator:
@@ -104,7 +104,7 @@ class TransactionCoordinators:
     ) -> AnswerT:
         """Return the answer of the id's coordinator on this broker. Raises CoordinatorError and the request's errors.
 
-        waits: False for a request that could be mistaken for one of the next transaction if it were delayed.
+        Pass `waits=False` for a request that could be mistaken for one of the next transaction if it were delayed.
         """
         shard = self.runtime.shard(request.key)
         deadline_s = asyncio.get_running_loop().time() + WAIT_S

@@ -87,7 +87,7 @@ class TransactionMetadata(NamedTuple):
     receipt: bytes = b""
     """What the nodes store about an atomic publish, to answer its retries."""
     principal: str = ""
-    """That of the producer, for its share of the coordinator's memory."""
+    """The producer's principal, for its share of the coordinator's memory."""
 
     def age_ms(self, wall_ms: int) -> int:
         """Return for how long the transaction has been open, or -1 if it is not."""
@@ -142,14 +142,15 @@ class _Value(KafkaMessage):
 
 
 class TransactionRecord(NamedTuple):
-    """One record of `__transaction_state`. metadata: None deletes the id."""
+    """One record of `__transaction_state`."""
 
     transactional_id: str
     metadata: TransactionMetadata | None
+    """The new state; None deletes the id."""
 
     @property
     def stands_alone(self) -> bool:
-        """Return True: each record has the whole state of its id."""
+        """Each record is valid alone, because it has the whole state of its id."""
         return True
 
     def encoded(self) -> tuple[bytes, bytes | None]:

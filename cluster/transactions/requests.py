@@ -37,11 +37,12 @@ _ABORTED = (TransactionState.PREPARE_ABORT, TransactionState.COMPLETE_ABORT)
 
 
 class InitProducer(Struct, frozen=True):
-    """Give a producer its id and epoch, after aborting what is open. current: None for a new producer."""
+    """Gives a producer its id and epoch, after aborting what is open."""
 
     key: str
     timeout_ms: int
     current: ProducerIdAndEpoch | None = None
+    """The id and epoch of a running producer; None for a new one."""
     principal: str = ""
 
     def decide(
@@ -52,12 +53,12 @@ class InitProducer(Struct, frozen=True):
         if metadata is None:
             producer = coordinator.new_producer()
         elif self.current not in (None, metadata.producer, metadata.previous):
-            raise _fenced(coordinator, self.key, self.current)
+            raise _fenced_error(coordinator, self.key, self.current)
         elif metadata.state.is_prepared:
-            raise _concurrent(self.key)
+            raise _concurrent_error(self.key)
         elif metadata.state is TransactionState.ONGOING:
             step = coordinator.write(self.key, aborted(metadata, self.current), now)
-            return step.answer(pending_reply, _concurrent(self.key))
+            return step.answer(pending_reply, _concurrent_error(self.key))
         else:
             is_repeated = self.current is not None and self.current == metadata.previous
             producer = metadata.producer if is_repeated else bumped(metadata.producer)
@@ -68,7 +69,7 @@ class InitProducer(Struct, frozen=True):
 
 
 class AddPartitions(Struct, frozen=True):
-    """Add partitions to a transaction, which the first ones begin. verify_only: refuse those that it lacks instead.
+    """Adds partitions to a transaction, which the first ones begin.
 
     The answer is an offset of the coordinator's log. The decision on this transaction will have a higher one.
     """
@@ -77,14 +78,15 @@ class AddPartitions(Struct, frozen=True):
     producer: ProducerIdAndEpoch
     partitions: tuple[TopicPartition, ...]
     verify_only: bool = False
+    """Whether partitions that the transaction lacks are refused instead."""
 
     def decide(
         self, coordinator: TransactionCoordinator, pending_reply: PendingReply[int], now: Timestamps
     ) -> TransactionStep:
         """Answer once the partitions are committed as part of the transaction."""
-        metadata = _of_producer(coordinator, self.key, self.producer)
+        metadata = _require_producer(coordinator, self.key, self.producer)
         if metadata.state.is_prepared and not self.verify_only:
-            raise _concurrent(self.key)
+            raise _concurrent_error(self.key)
         missing = set(self.partitions)
         if metadata.state is TransactionState.ONGOING:
             missing.difference_update(metadata.partitions)
@@ -105,15 +107,13 @@ class AddPartitions(Struct, frozen=True):
 
 
 class EndTransaction(Struct, frozen=True):
-    """Commit or abort a transaction. The answer is the producer's next epoch, and does not wait for the markers.
-
-    bumps_epoch: every transaction has its own epoch (KIP-890). Otherwise a late request can end a later transaction.
-    """
+    """Commits or aborts a transaction. The answer is the producer's next epoch, and does not wait for the markers."""
 
     key: str
     producer: ProducerIdAndEpoch
     commit: bool
     bumps_epoch: bool
+    """Every transaction has its own epoch (KIP-890). Otherwise a late request can end a later transaction."""
     receipt: bytes = b""
 
     def decide(
@@ -123,9 +123,9 @@ class EndTransaction(Struct, frozen=True):
         metadata = coordinator.latest(self.key)
         if self.bumps_epoch and metadata is not None and metadata.previous == self.producer:
             if metadata.state is TransactionState.EMPTY or (self.commit and not metadata.state.is_commit):
-                raise _fenced(coordinator, self.key, self.producer)
+                raise _fenced_error(coordinator, self.key, self.producer)
             return self._repeat(coordinator, metadata, pending_reply, now)
-        metadata = _of_producer(coordinator, self.key, self.producer)
+        metadata = _require_producer(coordinator, self.key, self.producer)
         if metadata.state is not TransactionState.ONGOING:
             if not self.bumps_epoch:
                 return self._repeat(coordinator, metadata, pending_reply, now)
@@ -133,14 +133,14 @@ class EndTransaction(Struct, frozen=True):
                 raise self._wrong_state(metadata)
             # The producer cannot know whether a failed Produce has begun a transaction, so it may always abort.
             if metadata.state.is_prepared:
-                raise _concurrent(self.key)
+                raise _concurrent_error(self.key)
             metadata = metadata._replace(start_ms=now.wall_ms)
         state = TransactionState.PREPARE_COMMIT if self.commit else TransactionState.PREPARE_ABORT
         metadata = metadata._replace(state=state, receipt=self.receipt or metadata.receipt)
         if self.bumps_epoch:
             metadata = metadata._replace(producer=bumped(self.producer), previous=self.producer)
         # After its last epoch the producer needs a new id, which it gets when the markers with the old one are written.
-        answer = metadata.producer if metadata.producer.epoch < FENCING_EPOCH else _concurrent(self.key)
+        answer = metadata.producer if metadata.producer.epoch < FENCING_EPOCH else _concurrent_error(self.key)
         return coordinator.write(self.key, metadata, now).answer(pending_reply, answer)
 
     def _repeat(
@@ -156,7 +156,7 @@ class EndTransaction(Struct, frozen=True):
         if metadata.producer.epoch < FENCING_EPOCH:
             return TransactionStep().answer(pending_reply, metadata.producer)
         if metadata.state.is_prepared:
-            raise _concurrent(self.key)
+            raise _concurrent_error(self.key)
         producer = coordinator.new_producer()
         return coordinator.write(self.key, metadata._replace(producer=producer), now).answer(pending_reply, producer)
 
@@ -168,14 +168,12 @@ class EndTransaction(Struct, frozen=True):
 
 
 class BeginPublish(Struct, frozen=True):
-    """Begin the transaction of an atomic publish. The answer is an earlier attempt's, unless that has aborted.
-
-    partitions: none to only ask for an earlier attempt. Without one, the answer's state is EMPTY.
-    """
+    """Begins the transaction of an atomic publish. The answer is an earlier attempt's, unless that has aborted."""
 
     key: str
     timeout_ms: int
     partitions: tuple[TopicPartition, ...]
+    """Empty to only ask for an earlier attempt. Without one, the answer's state is EMPTY."""
     receipt: bytes
 
     def decide(
@@ -194,13 +192,13 @@ class BeginPublish(Struct, frozen=True):
             )
             return coordinator.write(self.key, metadata, now).answer(pending_reply, metadata)
         if metadata.state is TransactionState.PREPARE_ABORT:
-            raise _concurrent(self.key)
+            raise _concurrent_error(self.key)
         _require_committed(coordinator, self.key)
         return TransactionStep().answer(pending_reply, metadata)
 
 
 class AbortTransaction(Struct, frozen=True, tag="abort"):
-    """Abort for an operator, and fence the producer. producer, start_ms: identify the transaction that they saw."""
+    """Aborts for an operator, and fences the producer. `producer` and `start_ms` name the transaction they saw."""
 
     key: str
     producer: ProducerIdAndEpoch
@@ -252,7 +250,7 @@ class ExpireIds(Struct, frozen=True):
         return step.answer(pending_reply, len(step.records))
 
 
-def _of_producer(
+def _require_producer(
     coordinator: TransactionCoordinator, transactional_id: str, producer: ProducerIdAndEpoch
 ) -> TransactionMetadata:
     metadata = coordinator.latest(transactional_id)
@@ -262,13 +260,13 @@ def _of_producer(
             "expired: create a new producer"
         )
     if producer != metadata.producer or producer.epoch == FENCING_EPOCH:
-        raise _fenced(coordinator, transactional_id, producer)
+        raise _fenced_error(coordinator, transactional_id, producer)
     return metadata
 
 
 def _require_committed(coordinator: TransactionCoordinator, transactional_id: str) -> None:
     if not coordinator.is_committed(transactional_id):
-        raise _concurrent(transactional_id)
+        raise _concurrent_error(transactional_id)
 
 
 def _within_limits(partitions: Iterable[TopicPartition]) -> tuple[TopicPartition, ...]:
@@ -282,17 +280,17 @@ def _within_limits(partitions: Iterable[TopicPartition]) -> tuple[TopicPartition
     return ordered
 
 
-def _concurrent(transactional_id: str) -> ConcurrentTransactionsError:
+def _concurrent_error(transactional_id: str) -> ConcurrentTransactionsError:
     return ConcurrentTransactionsError(f"the last transaction of {transactional_id!r} is not complete yet: try again")
 
 
-def _fenced(
+def _fenced_error(
     coordinator: TransactionCoordinator, transactional_id: str, producer: ProducerIdAndEpoch | None
 ) -> OttlaError:
     metadata = coordinator.committed.get(transactional_id)
     if metadata is None or metadata.producer == producer:
         # A failover may still undo the new epoch, and a late copy of this request could then succeed.
-        return _concurrent(transactional_id)
+        return _concurrent_error(transactional_id)
     if producer == metadata.previous:
         return ProducerFencedError(
             f"this transaction of {transactional_id!r} has already ended, for example by its timeout of "

@@ -17,7 +17,7 @@ def test_the_sum_over_all_topics_never_goes_back() -> None:
     traffic = TrafficCounters()
     traffic.served("old").bytes_in += 7
     traffic.served("new").bytes_in += 1
-    traffic.keep(["new"])
+    traffic.retain_topics(["new"])
     assert list(traffic.topics) == ["new"]
     assert traffic.total().bytes_in == 8
 

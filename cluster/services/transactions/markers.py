@@ -146,7 +146,7 @@ class MarkerSender:
         self._attempts = asyncio.Semaphore(MAX_CONCURRENT_TRANSACTIONS)
         self._changed = asyncio.Event()
         coordinators.runtime.on_loaded.add(self._changed.set)
-        coordinators.runtime.on_kept.add(lambda *_: self._changed.set())
+        coordinators.runtime.on_committed.add(lambda *_: self._changed.set())
 
     async def send_markers(self) -> None:
         """Run until cancelled."""

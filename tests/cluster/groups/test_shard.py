@@ -83,7 +83,7 @@ def on_node(work: Callable[[Node], Awaitable[None]], **settings: Any) -> None:
         await node.shard.load(asyncio.Lock())
         async with asyncio.timeout(WAITS_S):
             await work(node)
-        node.shard.close_shard()
+        node.shard.close()
 
     simulate(running())
 
@@ -144,7 +144,7 @@ def test_offsets_that_exceed_one_batch_can_be_stored_and_deleted() -> None:
         after = Node(node.partition)
         await after.shard.load(asyncio.Lock())
         assert not after.coordinator.exists(G)
-        after.shard.close_shard()
+        after.shard.close()
 
     on_node(work)
 
@@ -181,6 +181,6 @@ def test_loading_yields_to_other_tasks() -> None:
             turns += 1
         assert turns > 10
         assert len(after.coordinator.offsets.of(G)) == 2 * RECORDS_PER_STEP
-        after.shard.close_shard()
+        after.shard.close()
 
     on_node(work)
