@@ -43,13 +43,13 @@ class AclService:
             )
         return self._authorizer
 
-    async def describe_acls(self, wanted: AclFields) -> list[Acl]:
+    async def describe_acls(self, acl_filter: AclFields) -> list[Acl]:
         """Return the ACLs that match a filter. Raises InvalidRequestError, NotCaughtUpError."""
         self.require_authorizer()
-        wanted.check_filter()
+        acl_filter.check_filter()
         await self._admin.catch_up()
-        (found,) = await _matching(self._admin.current_image().acls, (wanted,))
-        return found
+        (acls,) = await _matching(self._admin.current_image().acls, (acl_filter,))
+        return acls
 
     async def explain_access(self, question: AccessQuestion) -> AccessExplanation:
         """Return this node's decision with its reason. Raises NotCaughtUpError."""
@@ -70,10 +70,10 @@ class AclService:
         self.require_authorizer()
         # An ACL that another node has just created must not survive.
         await self._admin.change(caller, ReadIndex(), time_left_s)
-        found = await _matching(self._admin.image.acls, filters)
-        for part in _parts((acl for each in found for acl in each), first=Permission.ALLOW):
+        deleted = await _matching(self._admin.image.acls, filters)
+        for part in _parts((acl for matches in deleted for acl in matches), first=Permission.ALLOW):
             await self._admin.change(caller, DeleteAcls(acls=part), time_left_s)
-        return found
+        return deleted
 
 
 def _parts(acls: Iterable[Acl], first: Permission) -> list[tuple[Acl, ...]]:
@@ -83,18 +83,18 @@ def _parts(acls: Iterable[Acl], first: Permission) -> list[tuple[Acl, ...]]:
 
 async def _matching(acls: Acls, filters: Sequence[AclFields]) -> list[list[Acl]]:
     """Return the ACLs of each filter. Raises PolicyViolationError."""
-    found: list[list[Acl]] = []
+    matches: list[list[Acl]] = []
     compared = matched = 0
     yield_budget = YieldBudget()
-    for wanted in filters:
+    for acl_filter in filters:
         await yield_budget.pause()
-        found.append([])
-        for acl in iter_acls(wanted.candidates(acls)):
+        matches.append([])
+        for acl in iter_acls(acl_filter.candidates(acls)):
             await yield_budget.pause()
             compared += 1
-            if wanted.matches(acl):
-                found[-1].append(acl)
-        matched += len(found[-1])
+            if acl_filter.matches(acl):
+                matches[-1].append(acl)
+        matched += len(matches[-1])
         if compared > COMPARISONS_MAX or matched > ACLS_MAX:
             raise PolicyViolationError(f"{len(filters)} filters concern too many ACLs: split the request")
-    return found
+    return matches

@@ -42,7 +42,7 @@ from ottla.kraft.metadata_cache import Metadata
 log = get_logger("topics")
 
 DEFAULT_TIMEOUT_S = 15.0
-LONGEST_TIMEOUT_S = 60.0
+MAX_TIMEOUT_S = 60.0
 
 
 class AdminService(MetadataView):
@@ -72,26 +72,26 @@ class AdminService(MetadataView):
     ) -> Reply:
         """Return when the change is committed and visible on this node. The listeners have authorized it.
 
-        quota_may_refuse: False if the client does not know that error, so that its listener only throttles it.
+        Pass `quota_may_refuse=False` for a client that does not know the quota's error: its listener only throttles it.
 
         Raises AuthorizationError for an internal topic, ThrottlingQuotaExceededError, and the errors of the controller.
         """
         loop = asyncio.get_running_loop()
-        ends_s = loop.time() + _max_wait_s(time_left_s)
-        done = []
+        deadline_s = loop.time() + _max_wait_s(time_left_s)
+        replies = []
         yield_budget = YieldBudget()
         if not is_broker(caller):
             self._authorize_internal_topics(caller, request)
             await self.confirm_acls(_max_wait_s(time_left_s))
-            if self._quotas is not None and not self._quotas.none:
+            if self._quotas is not None and not self._quotas.is_empty:
                 self._quotas.take_mutations(caller, self._mutations(request), may_refuse=quota_may_refuse)
         if isinstance(request, AlterConfigs):
             await self._check_backup_settings(caller, request)
         for part in split_request(request):
-            done.append(await self._ask(caller, part, max(ends_s - loop.time(), 0)))
+            replies.append(await self._call_controller(caller, part, max(deadline_s - loop.time(), 0)))
             # A controller in this process may refuse a part without suspending.
             await yield_budget.pause()
-        reply = merge_replies(request, done)
+        reply = merge_replies(request, replies)
         await yield_budget.pause()
         return reply
 
@@ -125,7 +125,7 @@ class AdminService(MetadataView):
         if not RESERVED_TOPICS.isdisjoint(names):
             self._authorizer.authorize(caller, INTERNAL_CHANGE, *THE_CLUSTER)
 
-    async def _ask(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
+    async def _call_controller(self, caller: Caller, request: ControllerRequest, timeout_s: float) -> Reply:
         try:
             reply = await self._controller.call(request, timeout_s)
         except (ControllerUnavailableError, asyncio.CancelledError):
@@ -141,10 +141,12 @@ class AdminService(MetadataView):
         """Return how many partitions a request would create or delete (KIP-599)."""
         topics = self.image.topics_by_name
         match request:
-            case CreateTopics(topics=wanted, validate_only=False):
-                usual = int(broker_value(self.own_settings_layers(), "num.partitions"))
+            case CreateTopics(topics=new_topics, validate_only=False):
+                default_partitions = int(broker_value(self.own_settings_layers(), "num.partitions"))
                 sizes = (
-                    len(it.assignments) or max(it.partitions, 0) or usual for it in wanted if it.name not in topics
+                    len(topic.assignments) or max(topic.partitions, 0) or default_partitions
+                    for topic in new_topics
+                    if topic.name not in topics
                 )
                 return min(sum(sizes), MAX_PARTITIONS_PER_REQUEST)
             case CreatePartitions(topic=name, total_count=count, validate_only=False) if name in topics:
@@ -156,7 +158,7 @@ class AdminService(MetadataView):
 
 def _max_wait_s(time_left_s: float | None) -> float:
     """Stay below the caller's timeout, so that the caller still receives the reason for a failure."""
-    return DEFAULT_TIMEOUT_S if time_left_s is None else min(0.9 * time_left_s, LONGEST_TIMEOUT_S)
+    return DEFAULT_TIMEOUT_S if time_left_s is None else min(0.9 * time_left_s, MAX_TIMEOUT_S)
 
 
 class ProducerIdManager:
@@ -179,6 +181,6 @@ class ProducerIdManager:
             # lasts.
             if self._next >= self._end:
                 self._next, self._end = reply.first_id, reply.first_id + reply.count
-        given = self._next
+        producer_id = self._next
         self._next += 1
-        return given
+        return producer_id

@@ -7,13 +7,13 @@ from collections.abc import Iterable
 class ChangedPartitions:
     """Collects the partitions that have changed since they were read, until a timeout."""
 
-    __slots__ = ("_indexes", "_timer", "_wakeup", "too_late")
+    __slots__ = ("_indexes", "_timer", "_wakeup", "has_timed_out")
 
     def __init__(self, max_wait_s: float) -> None:
         self._indexes: dict[int, None] = {}
         self._wakeup: asyncio.Future[None] | None = None
-        self._timer = asyncio.get_running_loop().call_later(max_wait_s, self._time_is_up)
-        self.too_late = False
+        self._timer = asyncio.get_running_loop().call_later(max_wait_s, self._time_out)
+        self.has_timed_out = False
 
     def note(self, index: int) -> None:
         """Note that a partition has changed."""
@@ -22,18 +22,18 @@ class ChangedPartitions:
 
     async def take_changed(self) -> Iterable[int]:
         """Wait for changes and return the partitions; none after the timeout."""
-        if not self._indexes and not self.too_late:
+        if not self._indexes and not self.has_timed_out:
             self._wakeup = asyncio.get_running_loop().create_future()
             await self._wakeup
-        taken, self._indexes = self._indexes, {}
-        return taken
+        indexes, self._indexes = self._indexes, {}
+        return indexes
 
     def end(self) -> None:
         """Stop the timer."""
         self._timer.cancel()
 
-    def _time_is_up(self) -> None:
-        self.too_late = True
+    def _time_out(self) -> None:
+        self.has_timed_out = True
         self._wake()
 
     def _wake(self) -> None:

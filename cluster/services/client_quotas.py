@@ -15,7 +15,7 @@ from ottla.kraft.metadata.replies import ClientQuotasAltered
 from ottla.kraft.metadata.requests import AlterClientQuotas, QuotaAlteration
 
 KINDS = (USER, CLIENT_ID, IP)
-A_ROUND = 500
+ALTERATIONS_PER_STEP = 500
 """Number of changes that are checked in one iteration of the event loop."""
 
 
@@ -46,39 +46,41 @@ class ClientQuotaService:
 
         Raises InvalidRequestError, UnsupportedMetadataLevelError, NotCaughtUpError.
         """
-        wanted = _by_kind(components)
+        filters = _by_kind(components)
         return {
-            found: rates
-            for found, rates in self._admin.current_image().quotas.items()
-            if _fits(found, wanted, strict=strict)
+            quota_entity: rates
+            for quota_entity, rates in self._admin.current_image().quotas.items()
+            if _matches(quota_entity, filters, strict=strict)
         }
 
     async def alter(
-        self, caller: Caller, wanted: Sequence[QuotaAlteration], *, validate_only: bool, time_left_s: float | None
+        self, caller: Caller, alterations: Sequence[QuotaAlteration], *, validate_only: bool, time_left_s: float | None
     ) -> list[Refusal | None]:
         """Change quotas and return the refusal of each entity, or None. The parts of an entity may come in any order.
 
         Raises the controller's error if it refuses the whole request.
         """
-        outcomes: list[Refusal | None] = [None] * len(wanted)
-        asked: list[tuple[int, QuotaAlteration]] = []
-        for number, each in enumerate(wanted):
-            if number % A_ROUND == A_ROUND - 1:
+        outcomes: list[Refusal | None] = [None] * len(alterations)
+        valid: list[tuple[int, QuotaAlteration]] = []
+        for number, alteration in enumerate(alterations):
+            if number % ALTERATIONS_PER_STEP == ALTERATIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
             try:
-                in_order = QuotaAlteration(entity=_entity(each.entity), ops=each.ops)
-                asked.append((number, in_order))
+                in_order = QuotaAlteration(entity=_entity(alteration.entity), ops=alteration.ops)
+                valid.append((number, in_order))
             except MetadataError as error:
                 outcomes[number] = Refusal.of(error)
-        if not asked:
+        if not valid:
             return outcomes
-        request = AlterClientQuotas(alterations=tuple(each for _, each in asked), validate_only=validate_only)
+        request = AlterClientQuotas(
+            alterations=tuple(alteration for _, alteration in valid), validate_only=validate_only
+        )
         reply = await self._admin.change(caller, request, time_left_s)
         assert isinstance(reply, ClientQuotasAltered), reply
-        for (number, _), done in zip(asked, reply.entries, strict=True):
-            outcomes[number] = done.refusal
+        for (number, _), entry in zip(valid, reply.entries, strict=True):
+            outcomes[number] = entry.refusal
         del request
-        await clear_in_pieces(asked)
+        await clear_in_pieces(valid)
         return outcomes
 
 
@@ -90,34 +92,34 @@ def _entity(parts: Sequence[QuotaPart]) -> QuotaEntity:
 
 
 def _by_kind(components: Iterable[QuotaFilter]) -> dict[str, QuotaFilter]:
-    wanted: dict[str, QuotaFilter] = {}
-    for each in components:
-        kind = each.kind
+    filters: dict[str, QuotaFilter] = {}
+    for component in components:
+        kind = component.kind
         if not kind:
             raise InvalidRequestError("a component without an entity type")
         if kind not in KINDS:
             raise UnsupportedMetadataLevelError(f"unknown entity type {kind!r}: the types are {', '.join(KINDS)}")
-        if kind in wanted:
+        if kind in filters:
             raise InvalidRequestError(f"{kind} occurs twice")
-        if each.match not in (NameMatch.EXACT, NameMatch.DEFAULT, NameMatch.ANY):
-            raise InvalidRequestError(f"{kind}: there is no match type {each.match}")
-        if (each.match == NameMatch.EXACT) != (each.name is not None):
+        if component.match not in (NameMatch.EXACT, NameMatch.DEFAULT, NameMatch.ANY):
+            raise InvalidRequestError(f"{kind}: there is no match type {component.match}")
+        if (component.match == NameMatch.EXACT) != (component.name is not None):
             raise InvalidRequestError(f"{kind}: an exact match needs a name, and other matches take none")
-        wanted[kind] = each
-    if IP in wanted and len(wanted) > 1:
+        filters[kind] = component
+    if IP in filters and len(filters) > 1:
         raise InvalidRequestError("ip cannot be combined with another type")
-    return wanted
+    return filters
 
 
-def _fits(found: QuotaEntity, wanted: Mapping[str, QuotaFilter], *, strict: bool) -> bool:
-    names = {part.kind: part.name for part in found}
-    if strict and names.keys() != wanted.keys():
+def _matches(quota_entity: QuotaEntity, filters: Mapping[str, QuotaFilter], *, strict: bool) -> bool:
+    names = {part.kind: part.name for part in quota_entity}
+    if strict and names.keys() != filters.keys():
         return False
-    for kind, each in wanted.items():
+    for kind, component in filters.items():
         if kind not in names:
             return False
-        if each.match == NameMatch.EXACT and names[kind] != each.name:
+        if component.match == NameMatch.EXACT and names[kind] != component.name:
             return False
-        if each.match == NameMatch.DEFAULT and names[kind] is not None:
+        if component.match == NameMatch.DEFAULT and names[kind] is not None:
             return False
     return True

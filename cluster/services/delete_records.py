@@ -15,10 +15,11 @@ from ottla.storage.errors import OffsetOutOfRangeError
 
 
 class RecordDeletion(NamedTuple):
-    """The outcome for one partition. log_start_offset is the new one, or -1 after an error."""
+    """The outcome for one partition."""
 
     error: OttlaError | None
     log_start_offset: int = -1
+    """The new log start offset; -1 after an error."""
 
 
 class DeleteRecordsService:
@@ -41,21 +42,22 @@ class DeleteRecordsService:
                 raise PolicyViolationError(
                     f"records of {topic} are not deleted: its cleanup.policy lacks delete; add it first"
                 )
-            committed = partition.high_watermark
-            wanted = committed if before_offset == -1 else before_offset
-            if not 0 <= wanted <= committed:
+            high_watermark = partition.high_watermark
+            start_offset = high_watermark if before_offset == -1 else before_offset
+            if not 0 <= start_offset <= high_watermark:
                 raise OffsetOutOfRangeError(
-                    f"records of {partition.name} can be deleted up to the high watermark {committed}, not {wanted}"
+                    f"records of {partition.name} can be deleted up to the high watermark {high_watermark}, "
+                    f"not {start_offset}"
                 )
-            if wanted > partition.start_offset:
-                detail = f"partition {index}, before offset {wanted}"
+            if start_offset > partition.start_offset:
+                detail = f"partition {index}, before offset {start_offset}"
                 self.on_audit_event.run(
                     AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"topic:{topic}", detail=detail)
                 )
                 if self._remote is not None and partition.uses_object_store:
-                    await self._remote().delete_before(partition, wanted)
+                    await self._remote().delete_before(partition, start_offset)
                 else:
-                    partition.advance_local_start(wanted)
+                    partition.advance_local_start(start_offset)
                     await partition.log.checkpoint()
                 self._find(caller, "DeleteRecords", topic, index).leader_in(epoch)
         except OttlaError as error:

@@ -29,7 +29,7 @@ from ottla.storage.disk_reads import DiskReads, read_without_blocking
 from ottla.storage.errors import NotCachedError
 
 EMPTY = memoryview(b"")
-A_ROUND = 20
+PARTITIONS_PER_STEP = 20
 """Number of partitions that are read before the event loop gets control."""
 DISK_BYTES_MAX, DISK_READS_MAX = 4 << 20, 8
 """One fetch reads at most this much that is not cached. This bounds its duration, and its memory while it waits."""
@@ -42,16 +42,16 @@ SKIP_BYTES = 32 << 10
 
 
 class FetchPosition(NamedTuple):
-    """The position to read in one partition. leader_epoch: the one that the client knows, or -1. subscription_id:
-    returned to the client.
-    """
+    """The position to read in one partition."""
 
     topic: str
     partition: int
     offset: int
     leader_epoch: int
+    """The epoch that the client knows, or -1."""
     max_bytes: int
     subscription_id: int = 0
+    """The client's own number, which is returned to it."""
 
 
 class Isolation(Enum):
@@ -66,12 +66,12 @@ class Isolation(Enum):
 
 
 class FetchClient(NamedTuple):
-    """The options of a reader. any_replica: followers may serve it too (KIP-392). near: returns whether a node is in
-    the reader's rack; None if the reader must not be sent to another replica.
-    """
+    """The options of a reader."""
 
     any_replica: bool = False
+    """Whether followers may serve it, too (KIP-392)."""
     near: Callable[[int], bool] | None = None
+    """Returns whether a node is in the reader's rack; None if the reader must not be sent to another replica."""
     isolation: Isolation = Isolation.READ_COMMITTED
     skips_empty_batches: bool = False
     """For `fetch`: the reader gets a batch without records only if none with records follows. Compaction and restores
@@ -143,8 +143,10 @@ class FetchService:
         reader: FetchClient = FROM_LEADER,
         reads: DiskReads,
     ) -> Fetched:
-        """Read one partition without waiting. With `min_one_batch` it returns the first batch even above the limit.
-        Errors are returned, not raised. reads: from `read_without_blocking`.
+        """Read one partition without waiting. Errors are returned, not raised.
+
+        Call it through `read_without_blocking`, which passes `reads` and repeats it after a miss of the page cache.
+        With `min_one_batch`, it returns the first batch even above the limit.
         """
         try:
             partition = self._find(caller, "Fetch", request.topic, request.partition)
@@ -154,9 +156,9 @@ class FetchService:
             elif not isinstance(partition.role, LeaderState):
                 require_known_gaps(partition)
             if reader.near is not None:
-                elsewhere = _preferred_replica(partition, request, reader.near)
-                if elsewhere is not None:
-                    return elsewhere
+                redirect = _preferred_replica(partition, request, reader.near)
+                if redirect is not None:
+                    return redirect
             offset, max_bytes = request.offset, min(max_bytes, request.max_bytes)
             if self._remote is not None and partition.is_remote(offset):
                 read, aborted = self._remote().read(partition, offset, max_bytes, min_one_batch=min_one_batch)
@@ -204,47 +206,47 @@ class FetchService:
         """Read all partitions and wait up to `max_wait_s` for `min_bytes`, and for leader epochs that the reader knows
         and this node does not. Another error, a lost leader or a preferred replica ends the wait.
 
-        reservation: limits the records, and gets their size. counted: False if the client may get less than was read;
-        the caller then calls `answered`.
+        A `reservation` limits the records, and gets their size. If the client may get less than was read, pass
+        `counted=False` and call `answered` afterwards.
         """
         if reservation is not None and not reservation.room_bytes:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max_wait_s):
                     await reservation.wait_for_room()
             max_wait_s = 0
-        under_way = _PartialFetch(self, caller, requests, max_bytes, reader, reservation)
-        await under_way.read_all(range(len(requests)))
-        if max_wait_s > 0 and not under_way.is_over(min_bytes):
-            await self._wait(under_way, requests, max_wait_s, min_bytes)
-        if any(result.pending is not None for result in under_way.results):
-            await self._wait_for_downloads(under_way, requests)
+        progress = _PartialFetch(self, caller, requests, max_bytes, reader, reservation)
+        await progress.read_all(range(len(requests)))
+        if max_wait_s > 0 and not progress.is_over(min_bytes):
+            await self._wait(progress, requests, max_wait_s, min_bytes)
+        if any(result.pending is not None for result in progress.results):
+            await self._wait_for_downloads(progress, requests)
         if counted:
-            for request, result in zip(requests, under_way.results, strict=True):
+            for request, result in zip(requests, progress.results, strict=True):
                 self.answered(request, result, len(result.batches))
-        return under_way.results
+        return progress.results
 
-    async def _wait_for_downloads(self, under_way: "_PartialFetch", requests: Sequence[FetchPosition]) -> None:
+    async def _wait_for_downloads(self, progress: "_PartialFetch", requests: Sequence[FetchPosition]) -> None:
         """Report pending downloads as errors only if there is nothing else: clients pause after an error."""
-        if not under_way.is_over(1):
-            await self._wait(under_way, requests, DOWNLOAD_WAIT_S, 1)
-        has_records = any(len(result.batches) for result in under_way.results)
-        for index, result in enumerate(under_way.results):
+        if not progress.is_over(1):
+            await self._wait(progress, requests, DOWNLOAD_WAIT_S, 1)
+        has_records = any(len(result.batches) for result in progress.results)
+        for index, result in enumerate(progress.results):
             if result.pending is not None:
-                under_way.results[index] = result._replace(error=None if has_records else result.pending, pending=None)
+                progress.results[index] = result._replace(error=None if has_records else result.pending, pending=None)
 
     async def _wait(
-        self, under_way: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
+        self, progress: "_PartialFetch", requests: Sequence[FetchPosition], max_wait_s: float, min_bytes: int
     ) -> None:
-        moved = ChangedPartitions(max_wait_s)
+        changed = ChangedPartitions(max_wait_s)
         watching: list[tuple[Partition, Callable[[], None]]] = []
         try:
-            await self._watch(requests, under_way, moved, watching)
-            while not (moved.too_late or under_way.is_over(min_bytes)):
-                under_way.drop_records()
-                await under_way.read_all(await moved.take_changed())
-            await under_way.read_dropped_records()
+            await self._watch(requests, progress, changed, watching)
+            while not (changed.has_timed_out or progress.is_over(min_bytes)):
+                progress.drop_records()
+                await progress.read_all(await changed.take_changed())
+            await progress.read_dropped_records()
         finally:
-            moved.end()
+            changed.end()
             for partition, wake in watching:
                 partition.on_commit.discard(wake)
 
@@ -264,33 +266,33 @@ class FetchService:
     async def _watch(
         self,
         requests: Sequence[FetchPosition],
-        under_way: "_PartialFetch",
-        moved: "ChangedPartitions",
-        watching: "list[tuple[Partition, Callable[[], None]]]",
+        progress: "_PartialFetch",
+        changed: ChangedPartitions,
+        watching: list[tuple[Partition, Callable[[], None]]],
     ) -> None:
         """Register callbacks for the commits of the partitions."""
-        for index, each in enumerate(requests):
-            if index % A_ROUND == A_ROUND - 1:
+        for index, request in enumerate(requests):
+            if index % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                 await asyncio.sleep(0)
-            wake: Callable[[], None] = partial(moved.note, index)
+            wake: Callable[[], None] = partial(changed.note, index)
             try:
-                partition = under_way.partition(each)
+                partition = progress.partition(request)
             except OttlaError:
                 # The partition was lost after it was read: the next read returns the reason.
                 wake()
                 continue
             partition.on_commit.add(wake)
             watching.append((partition, wake))
-            if under_way.results[index].pending is not None:
+            if progress.results[index].pending is not None:
                 # The download may have ended since the read.
                 wake()
-        if len(requests) > A_ROUND:
+        if len(requests) > PARTITIONS_PER_STEP:
             # The event loop ran other work during the first read, before the callbacks were registered.
             for index in range(len(requests)):
-                if index % A_ROUND == A_ROUND - 1:
+                if index % PARTITIONS_PER_STEP == PARTITIONS_PER_STEP - 1:
                     await asyncio.sleep(0)
-                if under_way.is_outdated(index):
-                    moved.note(index)
+                if progress.is_outdated(index):
+                    changed.note(index)
 
 
 class _PartialFetch:
@@ -298,15 +300,15 @@ class _PartialFetch:
 
     def __init__(
         self,
-        handler: FetchService,
+        service: FetchService,
         caller: Caller,
         requests: Sequence[FetchPosition],
         max_bytes: int,
         reader: FetchClient,
         reservation: Reservation | None,
     ) -> None:
-        self.results = [Fetched(each.topic, each.partition, None) for each in requests]
-        self._handler = handler
+        self.results = [Fetched(request.topic, request.partition, None) for request in requests]
+        self._service = service
         self._caller = caller
         self._requests = list(requests)
         """Their offsets advance beyond skipped batches."""
@@ -316,17 +318,17 @@ class _PartialFetch:
         self._sizes = [0] * len(requests)
         """The bytes that were found in each partition. They still count when the records were dropped."""
         self._dropped: dict[int, None] = {}
-        self._found_bytes = self._disk_bytes = self._disk_reads = 0
+        self._total_bytes = self._disk_bytes = self._disk_reads = 0
 
     def partition(self, request: FetchPosition) -> Partition:
         """Return the partition of a request. Raises the errors of FetchService.partition."""
-        return self._handler.partition(self._caller, request.topic, request.partition)
+        return self._service.partition(self._caller, request.topic, request.partition)
 
     def read_partition(self, index: int, max_bytes: int, reads: DiskReads) -> None:
         """Read one partition, for the first time or again."""
-        others, room_bytes = self._found_bytes - self._sizes[index], self._room_bytes()
+        others, room_bytes = self._total_bytes - self._sizes[index], self._room_bytes()
         # Return at least one batch in all: a batch above the limit must not block its reader forever.
-        result = self._handler.read(
+        result = self._service.read(
             self._caller,
             self._requests[index],
             max(0, min(max_bytes, self._max_bytes - others, room_bytes - others)),
@@ -343,14 +345,14 @@ class _PartialFetch:
         self.results[index] = result
         self._dropped.pop(index, None)
         if size != self._sizes[index]:
-            self._found_bytes += size - self._sizes[index]
+            self._total_bytes += size - self._sizes[index]
             self._sizes[index] = size
             if self._reservation is not None:
-                self._reservation.resize(self._found_bytes)
+                self._reservation.resize(self._total_bytes)
 
     def drop_records(self) -> None:
         """Free the records before a wait, unless they are few. A client can make a fetch wait for a minute."""
-        if self._found_bytes > SMALL_BYTES:
+        if self._total_bytes > SMALL_BYTES:
             for index in compress(count(), self._sizes):
                 self.results[index] = self.results[index]._replace(batches=EMPTY)
                 self._dropped[index] = None
@@ -373,7 +375,7 @@ class _PartialFetch:
                 if not (self._reader.skips_empty_batches and self._sizes[index]) or self._remove_empty_batches(index):
                     break
                 await self._advance_to_records(index)
-            if number % A_ROUND == 0:
+            if number % PARTITIONS_PER_STEP == 0:
                 await asyncio.sleep(0)
 
     def _remove_empty_batches(self, index: int) -> bool:
@@ -397,7 +399,7 @@ class _PartialFetch:
         request = self._requests[index]._replace(offset=self.results[index].next_offset, max_bytes=SKIP_BYTES)
         while True:
             await asyncio.sleep(0)
-            read = partial(self._handler.read, self._caller, request, SKIP_BYTES, reader=self._reader)
+            read = partial(self._service.read, self._caller, request, SKIP_BYTES, reader=self._reader)
             result = await read_without_blocking(read)
             headers = (header for _, header in iter_headers(result.batches))
             end = self._end_offset(result)
@@ -423,22 +425,24 @@ class _PartialFetch:
 
     def is_outdated(self, index: int) -> bool:
         """Whether a partition has changed since it was read."""
-        request, found = self._requests[index], self.results[index]
+        request, result = self._requests[index], self.results[index]
         try:
             partition = self.partition(request)
             if not self._reader.any_replica:
                 partition.leader()
         except OttlaError:
             return True
-        return found.error is not None or found.pending is not None or partition.high_watermark != found.high_watermark
+        return (
+            result.error is not None or result.pending is not None or partition.high_watermark != result.high_watermark
+        )
 
     def is_over(self, min_bytes: int) -> bool:
         """Whether there is enough data, or a result that the client must get now."""
         # Waiting for more than the limits allow would always time out.
         min_bytes = min(min_bytes, self._max_bytes, self._room_bytes())
-        if self._found_bytes >= min_bytes or self._disk_reads > 0 or any(result.urgent for result in self.results):
+        if self._total_bytes >= min_bytes or self._disk_reads > 0 or any(result.urgent for result in self.results):
             return True
-        return self._found_bytes > 0 and sum(map(self._available_bytes, range(len(self.results)))) >= min_bytes
+        return self._total_bytes > 0 and sum(map(self._available_bytes, range(len(self.results)))) >= min_bytes
 
     def _available_bytes(self, index: int) -> int:
         """A read that has left records behind counts as full, as in Kafka: it would not grow by waiting."""

@@ -66,7 +66,7 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 
 COMMIT_TIMEOUT_S = 5.0
 """Kafka's offsets.commit.timeout.ms."""
-A_PART = 500
+ITEMS_PER_STEP = 500
 """Number of offsets that are stored or deleted at once, and of members that leave at once: a few milliseconds."""
 NO_OFFSET = CommittedOffset(-1, -1, "", -1)
 UNSTABLE_OFFSET = CommittedOffset(-1, -1, "", -2)
@@ -90,7 +90,7 @@ class TransactionalCommit(NamedTuple):
 
 
 class _MemberRights(NamedTuple):
-    """Implements `TopicViewer`."""
+    """Tells a group which topics a member may see, as a `TopicViewer`."""
 
     authorizer: Authorizer
     caller: Caller
@@ -140,16 +140,16 @@ class GroupService:
 
     async def leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
         """Remove members, thousands of them in several steps."""
-        if len(request.members) <= A_PART:
+        if len(request.members) <= ITEMS_PER_STEP:
             return await self._leave(caller, request)
-        left: list[MemberResponse] = []
+        members: list[MemberResponse] = []
         yield_budget = YieldBudget()
-        for first in range(0, len(request.members), A_PART):
+        for first in range(0, len(request.members), ITEMS_PER_STEP):
             await yield_budget.pause()
-            part = request.members[first : first + A_PART]
-            answer = await self._leave(caller, LeaveGroupRequest(group_id=request.group_id, members=part))
-            left += answer.members
-        return LeaveGroupResponse(members=tuple(left))
+            part = request.members[first : first + ITEMS_PER_STEP]
+            response = await self._leave(caller, LeaveGroupRequest(group_id=request.group_id, members=part))
+            members += response.members
+        return LeaveGroupResponse(members=tuple(members))
 
     async def _leave(self, caller: Caller, request: LeaveGroupRequest) -> LeaveGroupResponse:
         return await self._shard(caller, "LeaveGroup", request.group_id).call(Leave(request))
@@ -160,14 +160,14 @@ class GroupService:
         """Process a KIP-848 heartbeat. This returns when the changes that it caused are committed."""
         self._authorize(caller, "ConsumerGroupHeartbeat", request.group_id)
         viewer = _MemberRights(self._authorizer, caller, self._authorizer.revision)
-        answer = await self._coordinators.shard(request.group_id).call(ConsumerHeartbeat(request, client, viewer))
+        response = await self._coordinators.shard(request.group_id).call(ConsumerHeartbeat(request, client, viewer))
         self._coordinators.heartbeat_answered(request.group_id, request.member_id)
-        return answer
+        return response
 
-    def absent(self, who: Disconnection) -> None:
+    def absent(self, disconnection: Disconnection) -> None:
         """Tell the coordinator that a member's connection broke, if this node is the coordinator."""
         with suppress(NotCoordinatorError):
-            self._coordinators.shard(who.group_id).submit_event(MemberAbsent(who))
+            self._coordinators.shard(disconnection.group_id).submit_event(MemberAbsent(disconnection))
 
     async def watch_member(
         self, caller: Caller, group_id: str, member_id: str, call: Callable[[], Awaitable[object]]
@@ -207,36 +207,41 @@ class GroupService:
         """Return when the offsets are stored. Unknown partitions are refused one by one."""
         if transactional is not None:
             self._authorize(caller, "TxnOffsetCommit", request.group_id)
-        wanted: dict[OffsetPartition, CommittedOffset] = {}
+        offsets: dict[OffsetPartition, CommittedOffset] = {}
         codes: dict[OffsetPartition, ErrorCode] = {}
         yield_budget = YieldBudget()
         for topic in request.topics:
-            for each in topic.partitions:
+            for partition in topic.partitions:
                 await yield_budget.pause()
-                where = OffsetPartition(topic.name, each.partition_index)
+                topic_partition = OffsetPartition(topic.name, partition.partition_index)
                 try:
                     if transactional is not None:
                         self._authorizer.authorize(caller, "TxnOffsetCommit", TOPIC, topic.name)
-                    wanted[where] = self._position(where, each, request.retention_time_ms)
+                    offsets[topic_partition] = self._committed_offset(
+                        topic_partition, partition, request.retention_time_ms
+                    )
                 except OttlaError as error:
-                    codes[where] = error.code
-        places = list(wanted)
+                    codes[topic_partition] = error.code
+        partitions_to_store = list(offsets)
         # A commit without offsets still counts as a member's heartbeat.
-        for first in range(0, max(len(places), 1), A_PART):
+        for first in range(0, max(len(partitions_to_store), 1), ITEMS_PER_STEP):
             await yield_budget.pause()
-            part = {where: wanted[where] for where in places[first : first + A_PART]}
+            part = {
+                topic_partition: offsets[topic_partition]
+                for topic_partition in partitions_to_store[first : first + ITEMS_PER_STEP]
+            }
             try:
                 await self._store_offsets(caller, request, part, transactional)
             except OttlaError as error:
-                codes = dict.fromkeys(places[first:], error.code) | codes
+                codes = dict.fromkeys(partitions_to_store[first:], error.code) | codes
                 break
 
         def answered(
-            topic: OffsetCommitRequestTopic, each: OffsetCommitRequestPartition
+            topic: OffsetCommitRequestTopic, partition: OffsetCommitRequestPartition
         ) -> OffsetCommitResponsePartition:
-            where = OffsetPartition(topic.name, each.partition_index)
+            topic_partition = OffsetPartition(topic.name, partition.partition_index)
             return OffsetCommitResponsePartition(
-                partition_index=each.partition_index, error_code=codes.get(where, ErrorCode.NONE)
+                partition_index=partition.partition_index, error_code=codes.get(topic_partition, ErrorCode.NONE)
             )
 
         topics, yield_budget = [], YieldBudget()
@@ -247,32 +252,32 @@ class GroupService:
             )
         return OffsetCommitResponse(topics=tuple(topics))
 
-    def _position(
-        self, where: OffsetPartition, wanted: OffsetCommitRequestPartition, retention_ms: int
+    def _committed_offset(
+        self, topic_partition: OffsetPartition, request: OffsetCommitRequestPartition, retention_ms: int
     ) -> CommittedOffset:
-        found = self._metadata.image.topics_by_name.get(where.topic)
-        if found is None or where.partition not in found.partitions:
-            raise _unknown(where)
-        metadata = wanted.committed_metadata or ""
+        topic = self._metadata.image.topics_by_name.get(topic_partition.topic)
+        if topic is None or topic_partition.partition not in topic.partitions:
+            raise _unknown_partition_error(topic_partition)
+        metadata = request.committed_metadata or ""
         limit = self._settings.current().offset_metadata_max_bytes
         if len(metadata.encode()) > limit:
             raise OffsetMetadataTooLargeError(
                 f"offset metadata of {len(metadata)} characters; offset.metadata.max.bytes={limit}"
             )
-        now = self._now_wall_ms()
-        expires = now + retention_ms if retention_ms >= 0 else -1
-        return CommittedOffset(wanted.committed_offset, wanted.committed_leader_epoch, metadata, now, expires)
+        now_ms = self._now_wall_ms()
+        expire_ms = now_ms + retention_ms if retention_ms >= 0 else -1
+        return CommittedOffset(request.committed_offset, request.committed_leader_epoch, metadata, now_ms, expire_ms)
 
     async def _store_offsets(
         self,
         caller: Caller,
         request: OffsetCommitRequest,
-        wanted: dict[OffsetPartition, CommittedOffset],
+        offsets: dict[OffsetPartition, CommittedOffset],
         transactional: TransactionalCommit | None,
     ) -> None:
         self._authorize(caller, "OffsetCommit", request.group_id)
         producer = None
-        if transactional is not None and wanted:
+        if transactional is not None and offsets:
             transaction, producer = transactional
             partition = self._shard(caller, "TxnOffsetCommit", request.group_id).partition
             if transaction.needs_verification(partition, producer):
@@ -283,11 +288,11 @@ class GroupService:
         audited: AbstractContextManager[None] = nullcontext()
         if self.audit.on_audit_event and request.generation_id_or_member_epoch < 0:
             old = shard.require_loaded().offsets.of(request.group_id)
-            audited = self.audit.resetting(caller, request.group_id, old, wanted)
+            audited = self.audit.resetting(caller, request.group_id, old, offsets)
         try:
             async with asyncio.timeout(COMMIT_TIMEOUT_S):
                 with audited:
-                    await shard.call(Commit(request, wanted, producer))
+                    await shard.call(Commit(request, offsets, producer))
         except TimeoutError:
             raise CoordinatorNotAvailableError(
                 f"the offsets of {request.group_id} were not committed within {COMMIT_TIMEOUT_S:g} s; they may still be"
@@ -309,18 +314,18 @@ class GroupService:
     ) -> dict[OffsetPartition, CommittedOffset]:
         """Return the group's committed offsets: all, or those of `partitions` with NO_OFFSET where there is none.
 
-        member_id, member_epoch: the calling member, if known. require_stable: return UNSTABLE_OFFSET where it applies
-        (KIP-447). Raises UnknownMemberIdError, StaleMemberEpochError.
+        A member passes its id and epoch. With `require_stable`, an offset that a transaction may change is
+        UNSTABLE_OFFSET (KIP-447). Raises UnknownMemberIdError, StaleMemberEpochError.
         """
         self._authorize(caller, "OffsetFetch", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         coordinator.groups.check_fetch(group_id, member_id, member_epoch)
-        known = coordinator.offsets.of(group_id)
+        offsets = coordinator.offsets.of(group_id)
         if require_stable and (unstable := coordinator.offsets.unstable(group_id)):
-            known = {**known, **dict.fromkeys(unstable, UNSTABLE_OFFSET)}
+            offsets = {**offsets, **dict.fromkeys(unstable, UNSTABLE_OFFSET)}
         if partitions is None:
-            return dict(known)
-        return {each: known.get(each, NO_OFFSET) for each in partitions}
+            return dict(offsets)
+        return {partition: offsets.get(partition, NO_OFFSET) for partition in partitions}
 
     def describe(self, caller: Caller, group_id: str) -> GroupView:
         """Return the state of a classic group. Raises GroupIdNotFoundError."""
@@ -328,10 +333,10 @@ class GroupService:
         coordinator = self._coordinators.shard(group_id).require_loaded()
         if not coordinator.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
-        found = described(coordinator, group_id)
-        if found.group_type == CONSUMER:
+        view = described(coordinator, group_id)
+        if view.group_type == CONSUMER:
             raise GroupIdNotFoundError(f"Group {group_id} is not a classic group.")
-        return found
+        return view
 
     def describe_any(self, caller: Caller, group_id: str) -> GroupView | ConsumerGroupView:
         """Return the state of a group of either type. Raises GroupIdNotFoundError."""
@@ -345,19 +350,19 @@ class GroupService:
         self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         default = self._settings.current().consumer_assignors[0]
-        found = consumer_described(coordinator, group_id, default)
-        if found is None:
+        view = consumer_described(coordinator, group_id, default)
+        if view is None:
             raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
-        return found
+        return view
 
     def list_all(self) -> list[GroupView]:
         """Return every group that this broker coordinates. Raises CoordinatorLoadInProgressError."""
-        found: list[GroupView] = []
+        views: list[GroupView] = []
         for shard in self._coordinators.shards():
             # If a shard has just ended, another broker lists its groups.
             with suppress(NotCoordinatorError):
-                found += listed(shard.require_loaded())
-        return found
+                views += listed(shard.require_loaded())
+        return views
 
     async def delete(self, caller: Caller, group_id: str) -> None:
         """Delete a group and its offsets. Raises NonEmptyGroupError, GroupIdNotFoundError."""
@@ -374,27 +379,27 @@ class GroupService:
         shard = self._coordinators.shard(group_id)
         coordinator = shard.require_loaded()
         coordinator.check_delete_offsets(group_id)
-        outcome: dict[OffsetPartition, OttlaError | None] = {}
+        errors: dict[OffsetPartition, OttlaError | None] = {}
         yield_budget = YieldBudget()
-        for each in partitions:
+        for partition in partitions:
             await yield_budget.pause()
-            outcome[each] = None
-            topic = self._metadata.image.topics_by_name.get(each.topic)
-            if topic is None or each.partition not in topic.partitions:
-                outcome[each] = _unknown(each)
-            elif coordinator.groups.may_read(group_id, each.topic):
-                outcome[each] = GroupSubscribedToTopicError(
-                    f"group {group_id} reads {each.topic}: stop its members first"
+            errors[partition] = None
+            topic = self._metadata.image.topics_by_name.get(partition.topic)
+            if topic is None or partition.partition not in topic.partitions:
+                errors[partition] = _unknown_partition_error(partition)
+            elif coordinator.groups.may_read(group_id, partition.topic):
+                errors[partition] = GroupSubscribedToTopicError(
+                    f"group {group_id} reads {partition.topic}: stop its members first"
                 )
-        wanted = [each for each, error in outcome.items() if error is None]
-        for first in range(0, len(wanted), A_PART):
+        deletable = [partition for partition, error in errors.items() if error is None]
+        for first in range(0, len(deletable), ITEMS_PER_STEP):
             await yield_budget.pause()
-            part = wanted[first : first + A_PART]
+            part = deletable[first : first + ITEMS_PER_STEP]
             names = ", ".join(f"{topic}-{partition}" for topic, partition in part)
             with self.audit.changing(AuditKind.OFFSETS_DELETED, caller, group_id, names):
                 await shard.call(DeletePositions(group_id, part))
-        return outcome
+        return errors
 
 
-def _unknown(where: OffsetPartition) -> OttlaError:
-    return UnknownTopicOrPartitionError(f"there is no partition {where.topic}-{where.partition}")
+def _unknown_partition_error(topic_partition: OffsetPartition) -> OttlaError:
+    return UnknownTopicOrPartitionError(f"there is no partition {topic_partition.topic}-{topic_partition.partition}")

@@ -31,7 +31,7 @@ class InternalTopic:
         self._admin = admin
         self._partitions = partitions
         self._configs = configs
-        self._has_warned = self._asking = False
+        self._has_warned = self._is_creating = False
 
     async def create(self) -> None:
         """Create the topic with the configured replication factor, or with one replica per host if there are fewer
@@ -41,41 +41,41 @@ class InternalTopic:
         Only one of several concurrent calls asks the controller, because thousands of requests would keep it busy for
         seconds.
         """
-        if self._asking:
+        if self._is_creating:
             return
-        self._asking = True
+        self._is_creating = True
         try:
             await self._create()
         finally:
-            self._asking = False
+            self._is_creating = False
 
     async def _create(self) -> None:
-        found = self._admin.own_settings_layers()
+        layers = self._admin.own_settings_layers()
         prefix, configs = "offsets.topic", dict(self._configs)
         if self.name == TRANSACTIONS_TOPIC:
             prefix = "transaction.state.log"
-            configs["min.insync.replicas"] = str(broker_value(found, f"{prefix}.min.isr"))
+            configs["min.insync.replicas"] = str(broker_value(layers, f"{prefix}.min.isr"))
             # Whatever the defaults for topics are: a lost decision could commit one part of a transaction only.
             configs |= {"unclean.leader.election.enable": "false", "flush.policy": "sync"}
             # Each atomic publish leaves a tombstone, which every new coordinator reads.
             configs["delete.retention.ms"] = "600000"
-        factor = broker_value(found, f"{prefix}.replication.factor")
+        factor = broker_value(layers, f"{prefix}.replication.factor")
         image = self._admin.image
         # Brokers that have never registered must not block the creation: then the registered ones suffice.
         for hosts in (self._admin.expected_hosts(), image.hosts().count(image.brokers)):
-            wanted = NewTopic(
+            topic = NewTopic(
                 name=self.name,
-                partitions=self._partitions or broker_value(found, f"{prefix}.num.partitions"),
+                partitions=self._partitions or broker_value(layers, f"{prefix}.num.partitions"),
                 replication_factor=max(1, min(factor, hosts)),
                 configs={
                     "cleanup.policy": "compact",
                     "compression.type": "producer",
-                    "segment.bytes": str(broker_value(found, f"{prefix}.segment.bytes")),
+                    "segment.bytes": str(broker_value(layers, f"{prefix}.segment.bytes")),
                     **configs,
                 },
             )
             try:
-                reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(wanted,)), CREATE_S)
+                reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(topic,)), CREATE_S)
             except OttlaError as error:
                 # Clients retry all the time, so this is logged once.
                 if not self._has_warned:

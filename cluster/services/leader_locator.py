@@ -28,10 +28,10 @@ class PartitionLeaderLocator:
 
     async def find(self, request: RequestForPartition) -> int:
         """Return the leader in this node's metadata, or -1 if there is none. Raises UnknownTopicError."""
-        found = self._metadata_view.image.partition(request.topic, request.partition)
-        if found is None:
+        registration = self._metadata_view.image.partition(request.topic, request.partition)
+        if registration is None:
             raise UnknownTopicError(f"{request.topic}-{request.partition} no longer exists")
-        return found.leader
+        return registration.leader
 
     def describe(self, request: RequestForPartition) -> str:
         """Name the target in a message."""

@@ -18,7 +18,7 @@ log = get_logger("replicas")
 
 
 class LogDirService:
-    """Describes the only log directory of this broker. path: its name; `replicas`: this broker's replicas."""
+    """Describes the only log directory of this broker, which is at `path`."""
 
     def __init__(self, path: str, replicas: ReplicaManager, disk: Disk, repairs: Repairs, scrub: Scrub) -> None:
         self.path = path
@@ -55,9 +55,9 @@ class LogDirService:
 
     async def delete_stray_log(self, caller: Caller, folder: str) -> None:
         """Delete a stray log with its records. Raises NoStrayLogError, LogOfflineError."""
-        found = await self._stray_logs.delete(folder)
+        stray = await self._stray_logs.delete(folder)
         self.on_audit_event.run(AuditEvent.of_caller(AuditKind.RECORDS_DELETED, caller, resource=f"stray log:{folder}"))
-        log.info("stray log deleted", folder=folder, records=found.end_offset - found.start_offset)
+        log.info("stray log deleted", folder=folder, records=stray.end_offset - stray.start_offset)
 
     async def accept_loss(self, caller: Caller, topic: str, number: int, offsets: range) -> None:
         """Give up damaged records of a partition that this node leads. Raises the errors of `Repairs.accept_loss`."""

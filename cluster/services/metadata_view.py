@@ -107,16 +107,16 @@ class MetadataView:
 
         For unknown groups and client metrics subscriptions it returns the values that would apply.
         """
-        found = self.settings_layers(resource)
+        layers = self.settings_layers(resource)
         if resource.type == ResourceType.TOPIC:
-            return describe_topic(found)
+            return describe_topic(layers)
         if resource.type == ResourceType.BROKER:
-            return describe_broker(found)
+            return describe_broker(layers)
         if not resource.name:
             raise InvalidRequestError("a group or a client metrics subscription needs a name")
         own = self.current_image().config(resource)
         group = resource.type == ResourceType.GROUP
-        return describe_group(own, found) if group else describe_client_metrics(own)
+        return describe_group(own, layers) if group else describe_client_metrics(own)
 
     def config_resources(self, kind: ResourceType) -> list[str]:
         """Return the names of configurable resources: all topics and brokers, but only groups and subscriptions with
@@ -126,8 +126,8 @@ class MetadataView:
         if kind == ResourceType.TOPIC:
             return sorted(image.topics_by_name)
         if kind == ResourceType.BROKER:
-            return [str(each) for each in sorted(image.brokers)]
-        return sorted(each.name for each in image.configs if each.type == kind)
+            return [str(node_id) for node_id in sorted(image.brokers)]
+        return sorted(resource.name for resource in image.configs if resource.type == kind)
 
     def settings_layers(self, resource: ConfigResource) -> ConfigLayers:
         """Return the settings of each level for a topic or broker, or for all brokers if the resource is neither.
@@ -157,8 +157,8 @@ class MetadataView:
         """Return the size of the largest record batch that a topic accepts."""
         if rules_of(topic).takes_copies:
             return MAX_BATCH_BYTES
-        found = self.settings_layers(topic_resource(topic))
-        return int(topic_value(found, "max.message.bytes"))
+        layers = self.settings_layers(topic_resource(topic))
+        return int(topic_value(layers, "max.message.bytes"))
 
     def own_settings_layers(self) -> ConfigLayers:
         """Return the settings of this node: cluster-wide, for this broker, and from its configuration file."""

@@ -59,8 +59,9 @@ class OffsetService:
         timestamp_ms: int,
         isolation: Isolation = Isolation.READ_UNCOMMITTED,
     ) -> OffsetFound:
-        """Return an offset from the committed records. spec None: unknown to this release. Errors are returned, not
-        raised.
+        """Return an offset from the committed records. Errors are returned, not raised.
+
+        A `spec` of None stands for one that this release does not know.
         """
         try:
             if spec is None:
@@ -68,7 +69,7 @@ class OffsetService:
             partition = self._find(caller, "ListOffsets", topic, index)
             state = partition.leader()
             epoch = state.leader_epoch
-            committed = partition.high_watermark
+            end_offset = partition.high_watermark
             if spec is OffsetQuery.EARLIEST:
                 return OffsetFound(None, partition.start_offset, -1, epoch)
             if spec is OffsetQuery.EARLIEST_LOCAL:
@@ -76,23 +77,23 @@ class OffsetService:
             if spec is OffsetQuery.LATEST_TIERED:
                 remote = partition.remote
                 return OffsetFound(None, remote.end_offset - 1 if remote.chains else -1, -1, remote.last_epoch)
-            is_uncertain = committed < state.epoch_start_offset
+            is_uncertain = end_offset < state.epoch_start_offset
             if is_uncertain and spec is not OffsetQuery.TIMESTAMP:
                 raise _not_known_yet(partition)
             if isolation is not Isolation.READ_UNCOMMITTED:
                 # Damage holds the last stable offset back, which would look like the end of the log.
                 partition.log.require_complete()
-                committed = partition.last_stable_offset
+                end_offset = partition.last_stable_offset
             if spec is OffsetQuery.LATEST:
-                return OffsetFound(None, committed, -1, epoch)
-            found = await self._search(partition, timestamp_ms if spec is OffsetQuery.TIMESTAMP else None, committed)
+                return OffsetFound(None, end_offset, -1, epoch)
+            record = await self._search(partition, timestamp_ms if spec is OffsetQuery.TIMESTAMP else None, end_offset)
             # A new leader may have other records at these offsets by now.
             self._find(caller, "ListOffsets", topic, index).leader_in(epoch)
-            if is_uncertain and found is None:
+            if is_uncertain and record is None:
                 raise _not_known_yet(partition)
         except OttlaError as error:
             return OffsetFound(error)
-        return OffsetFound(None, *found) if found is not None else OffsetFound(None, leader_epoch=epoch)
+        return OffsetFound(None, *record) if record is not None else OffsetFound(None, leader_epoch=epoch)
 
     async def _search(
         self, partition: Partition, timestamp_ms: int | None, end_offset: int

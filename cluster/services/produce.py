@@ -59,10 +59,7 @@ class PublishedBatches(PartitionBatches):
 
 
 class Produced(msgspec.Struct):
-    """The outcome for one partition's batches. done: completes when the records are committed; None if there is nothing
-    to wait for. duplicate: the batches had been appended before. on_failure: called with their error.
-    The last three fields are for `SlowRequestLog`.
-    """
+    """The outcome for one partition's batches."""
 
     topic: str
     partition: int
@@ -71,10 +68,15 @@ class Produced(msgspec.Struct):
     append_time_ms: int = -1
     log_start_offset: int = -1
     name: str = ""
+    """The partition's name for messages, once the batches are appended."""
     done: "asyncio.Future[None] | None" = None
+    """Completes when the records are committed; None if there is nothing to wait for."""
     duplicate: bool = False
+    """Whether the batches had been appended before."""
     on_failure: Callable[[OttlaError], None] | None = None
+    """Runs with the error if the batches fail."""
     began_ns: int = 0
+    """This and the following fields are for `SlowRequestLog`."""
     appended_ns: int = 0
     sync: SyncRound | None = None
 
@@ -118,7 +120,7 @@ class ProduceService:
     ) -> list[Produced]:
         """Append each partition's batches. Errors are returned in the results, not raised.
 
-        connection_id: from `new_connection_id`, if the client may send requests before earlier ones are answered.
+        Pass an id from `new_connection_id` if the client may send requests before earlier ones are answered.
         """
         return [self._append_to_partition(caller, request, acks, connection_id, transaction) for request in requests]
 
@@ -129,10 +131,10 @@ class ProduceService:
         validate, for a new partition whose log does not exist yet, or to verify a transaction.
         """
         return len(requests) > MAX_PARTITIONS_PER_STEP or any(
-            self._find_pending(caller, "Produce", each.topic, each.partition) is not None
-            or (may_take_long(each.batches) and self._slow_validation(caller, each) is not None)
-            or (transaction is not None and self._unverified(caller, each) is not None)
-            for each in requests
+            self._find_pending(caller, "Produce", request.topic, request.partition) is not None
+            or (may_take_long(request.batches) and self._slow_validation(caller, request) is not None)
+            or (transaction is not None and self._unverified(caller, request) is not None)
+            for request in requests
         )
 
     async def append_records_in_steps(
@@ -151,18 +153,18 @@ class ProduceService:
         deadline_s = asyncio.get_running_loop().time() + PENDING_LOGS_WAIT_S
         if transaction is not None:
             await self._verify(caller, requests, transaction, deadline_s)
-        for each in requests:
-            await self._wait_for_pending_log(caller, each, deadline_s)
-            validate = self._slow_validation(caller, each) if may_take_long(each.batches) else None
+        for request in requests:
+            await self._wait_for_pending_log(caller, request, deadline_s)
+            validate = self._slow_validation(caller, request) if may_take_long(request.batches) else None
             try:
-                found = None if validate is None else await run_in_cpu_thread(validate)
+                validated = None if validate is None else await run_in_cpu_thread(validate)
             except OttlaError as error:
-                produced = Produced(each.topic, each.partition)
-                if sequences := sequence_range(connection_id, *each):
+                produced = Produced(request.topic, request.partition)
+                if sequences := sequence_range(connection_id, *request):
                     produced.on_failure = partial(self._failed_batches.note_failure, sequences)
                 results.append(self._refused(produced, error))
             else:
-                results.append(self._append_to_partition(caller, each, acks, connection_id, transaction, found))
+                results.append(self._append_to_partition(caller, request, acks, connection_id, transaction, validated))
             await yield_budget.pause()
         return results
 
@@ -305,16 +307,16 @@ class ProduceService:
     ) -> None:
         """Wait until every partition's records are committed. If that is not known in time, `error` has the reason.
 
-        traffic: counts the errors.
+        The errors are counted in `traffic`.
         """
-        waiting = [each.done for each in results if each.done is not None]
+        waiting = [result.done for result in results if result.done is not None]
         if not waiting:
             return
         # One wait for all: a timeout and a shield for each would cost the hot path an iteration of the event loop.
         await asyncio.wait(waiting, timeout=timeout_s)
-        for each in results:
-            if each.done is not None:
-                _settle(each, timeout_s, traffic)
+        for result in results:
+            if result.done is not None:
+                _set_outcome(result, timeout_s, traffic)
 
 
 def _in_transaction(
@@ -347,39 +349,39 @@ def call_when_replicated(
     results: Sequence[Produced], timeout_s: float, finished: Callable[[], None], traffic: TrafficCounters | None = None
 ) -> None:
     """Do the same as `ProduceService.wait_for_replicas` without a task; `finished` is called once."""
-    waiting = [each.done for each in results if each.done is not None and not each.done.done()]
-    left = len(waiting)
+    waiting = [result.done for result in results if result.done is not None and not result.done.done()]
+    remaining = len(waiting)
 
-    def over() -> None:
-        for each in results:
-            if each.done is not None:
-                _settle(each, timeout_s, traffic)
+    def finish() -> None:
+        for result in results:
+            if result.done is not None:
+                _set_outcome(result, timeout_s, traffic)
         finished()
 
-    def one_done(_: "asyncio.Future[None]") -> None:
-        nonlocal left
-        left -= 1
-        if left == 0:
+    def count_done(_: "asyncio.Future[None]") -> None:
+        nonlocal remaining
+        remaining -= 1
+        if remaining == 0:
             timer.cancel()
-            over()
+            finish()
 
     def timed_out() -> None:
-        nonlocal left
+        nonlocal remaining
         # Futures that completed in this iteration would still call back.
-        left = 0
+        remaining = 0
         for done in waiting:
-            done.remove_done_callback(one_done)
-        over()
+            done.remove_done_callback(count_done)
+        finish()
 
     if not waiting:
-        over()
+        finish()
         return
     timer = asyncio.get_running_loop().call_later(timeout_s, timed_out)
     for done in waiting:
-        done.add_done_callback(one_done)
+        done.add_done_callback(count_done)
 
 
-def _settle(produced: Produced, waited_s: float, traffic: TrafficCounters | None) -> None:
+def _set_outcome(produced: Produced, waited_s: float, traffic: TrafficCounters | None) -> None:
     """Set the result of one partition after the wait."""
     done = produced.done
     assert done is not None

@@ -54,13 +54,14 @@ def throttle_ms(seconds: float) -> int:
 
 
 class TokenBucket:
-    """A bucket for one quota. left: tokens that may be used now; negative if the client has exceeded its quota."""
+    """A bucket for one quota."""
 
     __slots__ = ("at_s", "left", "rate", "throttled_s")
 
     def __init__(self, rate: float, now_s: float) -> None:
         self.rate = rate
         self.left = rate * BURST_S
+        """The tokens that may be used now; negative if the client has exceeded its quota."""
         self.at_s = now_s
         self.throttled_s = -math.inf
 
@@ -79,8 +80,7 @@ class TokenBucket:
 
 
 class ClientQuotas:
-    """Counts the bytes, the request time and the partition changes of clients, and
-    throttles those that exceed their quota (KIP-13).
+    """Counts the bytes, request time and partition changes of clients, and throttles those above their quota (KIP-13).
 
     All listeners of a node share one instance. Without quotas it does nothing.
     """
@@ -94,14 +94,14 @@ class ClientQuotas:
         self._head_start = 0.0
 
     @property
-    def none(self) -> bool:
+    def is_empty(self) -> bool:
         """Whether there are no quotas of users or client ids. Those of addresses do not concern requests."""
         quotas = self._metadata.image.quotas
         if not quotas:
             return True
         if quotas is not self._checked:
             self._checked = quotas
-            self._only_addresses = all(each[0].kind == IP for each in quotas)
+            self._only_addresses = all(entity[0].kind == IP for entity in quotas)
         return self._only_addresses
 
     def list_buckets(self) -> list[tuple[tuple[str, str, str], TokenBucket]]:
@@ -111,7 +111,7 @@ class ClientQuotas:
     def charge_quota(self, caller: Caller, key: str, count: float) -> float:
         """Count an amount for the quota `key` of a client. Returns how many seconds the client must be throttled."""
         quotas = self._metadata.image.quotas
-        if not quotas or self.none:
+        if not quotas or self.is_empty:
             return 0.0
         quota = quota_of(quotas, caller.principal.removeprefix("User:"), caller.client_id, key)
         if quota is None:
@@ -170,10 +170,10 @@ class ClientQuotas:
             raise ThrottlingQuotaExceededError(caller, CONTROLLER_MUTATION_RATE, wait_s)
         self.charge_quota(caller, CONTROLLER_MUTATION_RATE, partitions)
 
-    def most(self, caller: Caller, key: str, wanted: int) -> int:
-        """Return how many of the wanted bytes a client may get at once: no more than its burst."""
+    def limit_to_burst(self, caller: Caller, key: str, max_bytes: int) -> int:
+        """Return how many of `max_bytes` a client may get at once: no more than its burst."""
         quotas = self._metadata.image.quotas
-        if not quotas or self.none:
-            return wanted
+        if not quotas or self.is_empty:
+            return max_bytes
         quota = quota_of(quotas, caller.principal.removeprefix("User:"), caller.client_id, key)
-        return wanted if quota is None else min(wanted, int(quota.rate * BURST_S))
+        return max_bytes if quota is None else min(max_bytes, int(quota.rate * BURST_S))

@@ -21,11 +21,11 @@ from ottla.kraft.metadata.requests import (
     ElectLeaders,
 )
 
-A_PART = 50
+ITEMS_PER_REQUEST = 50
 """Items per request. Refusing one with a helpful message takes the controller half a millisecond."""
 
 # The field of each request with its items, and the field of its reply with the results.
-_LISTS: dict[type, tuple[str, str]] = {
+_LIST_FIELDS: dict[type, tuple[str, str]] = {
     CreateTopics: ("topics", "topics"),
     DeleteTopics: ("names", "topics"),
     AlterConfigs: ("changes", "changes"),
@@ -39,12 +39,13 @@ def split_request(request: ControllerRequest) -> list[ControllerRequest]:
     """Return the request, or its parts to send one after the other. Raises PolicyViolationError."""
     if isinstance(request, CreateTopics):
         _check_partitions(request)
-    wanted, _ = _LISTS.get(type(request), ("", ""))
-    things: Sequence[Any] = getattr(request, wanted, ())
-    if len(things) <= A_PART:
+    field, _ = _LIST_FIELDS.get(type(request), ("", ""))
+    items: Sequence[Any] = getattr(request, field, ())
+    if len(items) <= ITEMS_PER_REQUEST:
         return [request]
     return [
-        structs.replace(request, **{wanted: things[first : first + A_PART]}) for first in range(0, len(things), A_PART)
+        structs.replace(request, **{field: items[first : first + ITEMS_PER_REQUEST]})
+        for first in range(0, len(items), ITEMS_PER_REQUEST)
     ]
 
 
@@ -52,13 +53,13 @@ def merge_replies(request: ControllerRequest, replies: Sequence[Reply]) -> Reply
     """Combine the replies to the parts into the reply to the whole request."""
     if len(replies) == 1:
         return replies[0]
-    _, reply_field = _LISTS[type(request)]
-    whole = tuple(each for reply in replies for each in getattr(reply, reply_field))
-    return structs.replace(replies[0], **{reply_field: whole})
+    _, reply_field = _LIST_FIELDS[type(request)]
+    results = tuple(result for reply in replies for result in getattr(reply, reply_field))
+    return structs.replace(replies[0], **{reply_field: results})
 
 
 def _check_partitions(request: CreateTopics) -> None:
-    count = sum(max(each.partitions, len(each.assignments), 1) for each in request.topics)
+    count = sum(max(topic.partitions, len(topic.assignments), 1) for topic in request.topics)
     if len(request.topics) > 1 and count > MAX_PARTITIONS_PER_REQUEST:
         raise PolicyViolationError(
             f"{len(request.topics)} topics with {count} partitions are more than one request may create "

@@ -61,39 +61,41 @@ class ScramUserService:
     async def describe_users(self, names: Sequence[str]) -> list[DescribedUser]:
         """Return the named users, or all by name. Raises NotCaughtUpError."""
         await self._admin.catch_up()
-        known = self._admin.current_image().scram_credentials
-        times = Counter(names)
+        credentials = self._admin.current_image().scram_credentials
+        counts = Counter(names)
 
         def described(name: str) -> DescribedUser:
-            if times[name] > 1:
+            if counts[name] > 1:
                 return DescribedUser(name, {}, DuplicateResourceError(f"the request names user {name!r} twice"))
-            if name not in known:
+            if name not in credentials:
                 return DescribedUser(name, {}, ResourceNotFoundError(f"user {name!r} has no SCRAM credentials"))
-            return DescribedUser(name, {mechanism: each.iterations for mechanism, each in sorted(known[name].items())})
+            return DescribedUser(
+                name, {mechanism: credential.iterations for mechanism, credential in sorted(credentials[name].items())}
+            )
 
-        return await map_in_pieces(times or await sort_in_pieces(known), described)
+        return await map_in_pieces(counts or await sort_in_pieces(credentials), described)
 
     async def alter_users(
-        self, caller: Caller, wanted: Sequence[RequestedCredential], time_left_s: float | None
+        self, caller: Caller, credentials: Sequence[RequestedCredential], time_left_s: float | None
     ) -> dict[str, Refusal | None]:
         """Change credentials, and return the refusal or None for each user. Raises the errors of the controller."""
-        if len(wanted) > CHANGES_PER_REQUEST:
+        if len(credentials) > CHANGES_PER_REQUEST:
             raise PolicyViolationError(
-                f"a request with {len(wanted)} credentials; the maximum is {CHANGES_PER_REQUEST}: split it"
+                f"a request with {len(credentials)} credentials; the maximum is {CHANGES_PER_REQUEST}: split it"
             )
-        outcomes: dict[str, Refusal | None] = dict.fromkeys(each.user for each in wanted)
+        outcomes: dict[str, Refusal | None] = dict.fromkeys(credential.user for credential in credentials)
         changes = []
-        for each in wanted:
+        for credential in credentials:
             try:
-                self._check_super_user(caller, each.user)
-                changes.append(_change(each))
+                self._check_super_user(caller, credential.user)
+                changes.append(_change(credential))
             except OttlaError as error:
-                outcomes[each.user] = Refusal.of(error)
-        valid = tuple(each for each in changes if outcomes[each.user] is None)
+                outcomes[credential.user] = Refusal.of(error)
+        valid = tuple(change for change in changes if outcomes[change.user] is None)
         if valid:
             reply = await self._admin.change(caller, AlterUserScramCredentials(changes=valid), time_left_s)
             assert isinstance(reply, ScramCredentialsAltered), reply
-            outcomes |= {each.user: each.refusal for each in reply.users}
+            outcomes |= {result.user: result.refusal for result in reply.users}
         return outcomes
 
     def _check_super_user(self, caller: Caller, user: str) -> None:
@@ -106,22 +108,24 @@ class ScramUserService:
             )
 
 
-def _change(wanted: RequestedCredential) -> ScramChange:
+def _change(request: RequestedCredential) -> ScramChange:
     """Derive the keys here, so that the salted password does not travel to the controller."""
-    if len(wanted.user) > USER_NAME_MAX or len(wanted.salt) > SALT_BYTES_MAX:
+    if len(request.user) > USER_NAME_MAX or len(request.salt) > SALT_BYTES_MAX:
         raise UnacceptableCredentialError(
             f"a user name may have {USER_NAME_MAX} characters and a salt {SALT_BYTES_MAX} bytes; this credential has "
-            f"{len(wanted.user)} and {len(wanted.salt)}"
+            f"{len(request.user)} and {len(request.salt)}"
         )
     try:
-        mechanism = ScramMechanism(wanted.mechanism)
+        mechanism = ScramMechanism(request.mechanism)
     except ValueError:
         raise UnknownScramMechanismError(
-            f"there is no SCRAM mechanism {wanted.mechanism}: SCRAM-SHA-256 is 1, SCRAM-SHA-512 is 2"
+            f"there is no SCRAM mechanism {request.mechanism}: SCRAM-SHA-256 is 1, SCRAM-SHA-512 is 2"
         ) from None
-    if wanted.salted_password is None:
-        return ScramChange(user=wanted.user, mechanism=mechanism)
-    if not wanted.salted_password:
-        raise UnacceptableCredentialError(f"the salted password of {wanted.user!r} is empty: anybody could log in")
-    credential = ScramCredential.of_salted_password(mechanism, wanted.salted_password, wanted.salt, wanted.iterations)
-    return ScramChange(user=wanted.user, mechanism=mechanism, credential=credential)
+    if request.salted_password is None:
+        return ScramChange(user=request.user, mechanism=mechanism)
+    if not request.salted_password:
+        raise UnacceptableCredentialError(f"the salted password of {request.user!r} is empty: anybody could log in")
+    credential = ScramCredential.of_salted_password(
+        mechanism, request.salted_password, request.salt, request.iterations
+    )
+    return ScramChange(user=request.user, mechanism=mechanism, credential=credential)

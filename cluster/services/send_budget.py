@@ -36,10 +36,11 @@ class UnreadResponsesError(OttlaError):
 
 
 class Recipient(NamedTuple):
-    """Who gets a response. connection: any value that identifies the client's connection."""
+    """The client that gets a response."""
 
     principal: str
     connection: Hashable
+    """Any value that identifies the client's connection."""
 
 
 class SendBudget:

@@ -46,8 +46,8 @@ class ServedPartitions:
         """Return a partition for a client. Raises AuthorizationError first and then the errors of `serve`: a client
         without the right must not learn whether the topic exists.
 
-        request: its row in the table of required rights. Long polls and streams come here for every read and write, so
-        they always meet the newest ACLs.
+        `request` names a row in the table of required rights. Long polls and streams come here for every read and
+        write, so they always meet the newest ACLs.
         """
         self._authorizer.authorize(caller, request, TOPIC, topic)
         return self.serve(topic, index)
@@ -58,10 +58,10 @@ class ServedPartitions:
         """
         if not self.pending_logs.identities:
             return None
-        found = self._metadata.image.topics_by_name.get(topic)
-        if found is None or (registration := found.partitions.get(index)) is None:
+        topic_image = self._metadata.image.topics_by_name.get(topic)
+        if topic_image is None or (registration := topic_image.partitions.get(index)) is None:
             return None
-        identity = TopicIdPartition(found.topic_id, index)
+        identity = TopicIdPartition(topic_image.topic_id, index)
         if registration.leader != self._node_id or identity not in self.pending_logs.identities:
             return None
         return identity if self._authorizer.allows(caller, request, TOPIC, topic) else None
@@ -74,15 +74,15 @@ class ServedPartitions:
             raise NotLeaderOrFollowerError(
                 f"node {self._node_id} has an expired lease: another node may lead {topic}-{index} by now"
             )
-        found = self._metadata.image.topics_by_name.get(topic)
-        if found is None:
+        topic_image = self._metadata.image.topics_by_name.get(topic)
+        if topic_image is None:
             raise UnknownTopicOrPartitionError(f"there is no topic {topic!r}")
-        registration = found.partitions.get(index)
+        registration = topic_image.partitions.get(index)
         if registration is None:
             raise UnknownTopicOrPartitionError(
-                f"{topic} has partitions 0 to {len(found.partitions) - 1}; there is no partition {index}"
+                f"{topic} has partitions 0 to {len(topic_image.partitions) - 1}; there is no partition {index}"
             )
-        partition = self._replicas.partitions.get(TopicIdPartition(found.topic_id, index))
+        partition = self._replicas.partitions.get(TopicIdPartition(topic_image.topic_id, index))
         if partition is None or partition.offline is not None:
             raise NotLeaderOrFollowerError(
                 f"node {self._node_id} has no usable replica of {topic}-{index}",

@@ -25,13 +25,14 @@ TEXT_LENGTH_MAX = 250
 
 
 class TimedAppend(Protocol):
-    """The outcome for one partition of a request. appended_ns: 0 if nothing was appended."""
+    """The outcome for one partition of a request."""
 
     topic: str
     partition: int
     error: OttlaError | None
     began_ns: int
     appended_ns: int
+    """When the append ended; 0 if nothing was appended."""
     sync: SyncRound | None
 
 
@@ -41,7 +42,7 @@ class SlowRequestLog:
     def __init__(self) -> None:
         self._threshold_ns: float = inf
         self._next_line_ns = 0
-        self._left_out = 0
+        self._suppressed = 0
 
     def set_threshold(self, threshold_ms: int) -> None:
         """Log the requests that take at least this long; 0: none."""
@@ -55,9 +56,9 @@ class SlowRequestLog:
         if now_ns - received_ns < self._threshold_ns or not results:
             return
         if now_ns < self._next_line_ns:
-            self._left_out += 1
+            self._suppressed += 1
             return
-        error = next((each.error for each in results if each.error is not None), None)
+        error = next((result.error for result in results if result.error is not None), None)
         log.info(
             "slow request",
             request=request,
@@ -68,20 +69,20 @@ class SlowRequestLog:
             peer=caller.host,
             client=caller.client_id[:TEXT_LENGTH_MAX],
             **({"error": error.code.name} if error else {}),
-            **({"since_the_last_line": self._left_out} if self._left_out else {}),
+            **({"since_the_last_line": self._suppressed} if self._suppressed else {}),
         )
-        self._next_line_ns, self._left_out = now_ns + PAUSE_NS, 0
+        self._next_line_ns, self._suppressed = now_ns + PAUSE_NS, 0
 
 
 def stage_durations(
     results: Sequence[TimedAppend], received_ns: int, committed_ns: int, sent_ns: int
 ) -> dict[str, float]:
     """Return the milliseconds of each stage. They add up to the whole time."""
-    appended = [each for each in results if each.appended_ns]
-    began_ns = min((each.began_ns for each in appended), default=committed_ns)
-    appended_ns = max((each.appended_ns for each in appended), default=committed_ns)
+    appended = [result for result in results if result.appended_ns]
+    began_ns = min((result.began_ns for result in appended), default=committed_ns)
+    appended_ns = max((result.appended_ns for result in appended), default=committed_ns)
     # A sync that has not ended yet has held the request until the end of its wait.
-    synced = [each.sync.ended_ns or committed_ns for each in appended if each.sync is not None]
+    synced = [result.sync.ended_ns or committed_ns for result in appended if result.sync is not None]
     synced_ns = min(max([appended_ns, *synced]), committed_ns)
     times = pairwise((received_ns, began_ns, appended_ns, synced_ns, committed_ns, sent_ns))
     return {name: round((end - start) / 1e6, 1) for name, (start, end) in zip(STAGES, times, strict=True)}

@@ -15,14 +15,14 @@ from ottla.kraft.metadata_cache import Metadata
 
 WAIT_S = 5.0
 PAUSE_S = 0.1
-SOON_S = 0.001
+MIN_WAIT_S = 0.001
 """The shortest time for attempts: the controller is asked at least once."""
 
 
 class StartupTopicCreation:
     """Passes requests to the controller, and retries topics that were refused for lack of brokers during startup.
 
-    voters: the nodes in this node's settings, which are expected to register. If they do not in time, the refusal is
+    The `voters` of this node's settings are expected to register. If they do not in time, the refusal is
     retriable and names them.
     """
 
@@ -35,26 +35,26 @@ class StartupTopicCreation:
         """Return the controller's reply. Raises its error if it refuses the whole request."""
         if not isinstance(request, CreateTopics):
             return await self._controller.call(request, timeout_s)
-        found: dict[int, CreatedTopic] = {}
+        results: dict[int, CreatedTopic] = {}
         early = list(range(len(request.topics)))
 
         async def attempt(_timeout_s: float) -> None:
             topics = tuple(request.topics[number] for number in early)
             reply = await self._create(structs.replace(request, topics=topics), timeout_s)
-            found.update(zip(early, reply.topics, strict=True))
-            early[:] = [number for number in early if self._is_early(request.topics[number], found[number].refusal)]
+            results.update(zip(early, reply.topics, strict=True))
+            early[:] = [number for number in early if self._is_early(request.topics[number], results[number].refusal)]
             if early:
                 raise InvalidReplicationFactorError("some brokers have not started yet")
 
-        wait_s = max(min(WAIT_S, timeout_s / 2), SOON_S)
+        wait_s = max(min(WAIT_S, timeout_s / 2), MIN_WAIT_S)
         # After a timeout, the reply has a refusal for each topic that is left.
         with suppress(RetryTimeoutError):
             await retry_with_backoff(
                 attempt, wait_s, retry_on={InvalidReplicationFactorError.code}, max_pause_s=PAUSE_S
             )
         for number in early:
-            found[number] = self._retriable_refusal(found[number])
-        return TopicsCreated(topics=tuple(found[number] for number in range(len(request.topics))))
+            results[number] = self._retriable_refusal(results[number])
+        return TopicsCreated(topics=tuple(results[number] for number in range(len(request.topics))))
 
     async def _create(self, request: CreateTopics, timeout_s: float) -> TopicsCreated:
         reply = await self._controller.call(request, timeout_s)
@@ -80,5 +80,5 @@ class StartupTopicCreation:
     def _retriable_refusal(self, created: CreatedTopic) -> CreatedTopic:
         assert created.refusal is not None
         missing = ", ".join(map(str, self._missing()))
-        said = f"{created.refusal.message}; the cluster is starting, try again when node {missing} has registered"
-        return CreatedTopic(name=created.name, refusal=Refusal(ErrorCode.REQUEST_TIMED_OUT, said, retriable=True))
+        message = f"{created.refusal.message}; the cluster is starting, try again when node {missing} has registered"
+        return CreatedTopic(name=created.name, refusal=Refusal(ErrorCode.REQUEST_TIMED_OUT, message, retriable=True))

@@ -12,13 +12,12 @@ from ottla.storage.disk_reads import read_without_blocking
 
 
 class PartitionUpdate(NamedTuple):
-    """New data of a partition. `asked` is the position that was read, and `following` the next one. An error ends the
-    subscription.
-    """
+    """New data of a partition. An error in the result ends the subscription."""
 
-    asked: FetchPosition
+    position: FetchPosition
+    """The position that was read."""
     result: Fetched
-    following: FetchPosition
+    next_position: FetchPosition
 
 
 class _Cursor:
@@ -55,7 +54,7 @@ class FetchSubscriptions:
 
     def __init__(self, caller: Caller, handler: FetchService, wake: Callable[[], None]) -> None:
         self._caller = caller
-        self._handler = handler
+        self._service = handler
         self._wake = wake
         self._cursors: dict[tuple[str, int], _Cursor] = {}
         self._ready: dict[tuple[str, int], None] = {}
@@ -84,7 +83,7 @@ class FetchSubscriptions:
     def _listen(self, cursor: _Cursor) -> None:
         request = cursor.request
         try:
-            cursor.listen_to(self._handler.partition(self._caller, request.topic, request.partition))
+            cursor.listen_to(self._service.partition(self._caller, request.topic, request.partition))
         except OttlaError:
             # The next read returns the error.
             cursor.listen_to(None)
@@ -107,37 +106,39 @@ class FetchSubscriptions:
         key = next(iter(self._ready))
         del self._ready[key]
         cursor = self._cursors[key]
-        asked = cursor.request
+        position = cursor.request
         # The first registration may have failed for lack of a lease, and the replica may have been replaced since.
         self._listen(cursor)
-        result = await read_without_blocking(partial(self._handler.read, self._caller, asked, max_bytes, reader=reader))
+        result = await read_without_blocking(
+            partial(self._service.read, self._caller, position, max_bytes, reader=reader)
+        )
         if self._cursors.get(key) is not cursor or result.pending is not None:
             return None
         if result.error is not None:
             self._end(*key)
         elif len(result.batches):
-            cursor.request = asked._replace(offset=result.next_offset)
+            cursor.request = position._replace(offset=result.next_offset)
             self._ready[key] = None
         elif result.high_watermark == cursor.sent_high_watermark:
             return None
         cursor.sent_high_watermark = result.high_watermark
-        return PartitionUpdate(asked, result, cursor.request)
+        return PartitionUpdate(position, result, cursor.request)
 
     def continue_at(self, update: PartitionUpdate, offset: int) -> None:
         """Continue at `offset`: only the records before it were sent. If there were none, read the partition next."""
-        key = (update.asked.topic, update.asked.partition)
+        key = (update.position.topic, update.position.partition)
         cursor = self._cursors.get(key)
         # The reader may have moved to another offset since.
-        if cursor is not None and cursor.request is update.following:
-            cursor.request = update.following._replace(offset=offset)
-            if offset == update.asked.offset:
+        if cursor is not None and cursor.request is update.next_position:
+            cursor.request = update.next_position._replace(offset=offset)
+            if offset == update.position.offset:
                 self._ready = {key: None} | self._ready
 
     def end(self, update: PartitionUpdate) -> None:
         """End a subscription after its reader was told that it cannot continue."""
-        key = (update.asked.topic, update.asked.partition)
+        key = (update.position.topic, update.position.partition)
         cursor = self._cursors.get(key)
-        if cursor is not None and cursor.request is update.following:
+        if cursor is not None and cursor.request is update.next_position:
             self._end(*key)
 
     def _end(self, topic: str, partition: int) -> None:

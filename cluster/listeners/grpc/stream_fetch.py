@@ -223,12 +223,12 @@ class _FetchStream:
             if update is None:
                 continue
             message = response.partitions.add()
-            await self._fetch.put(message, update.asked, update.result, answer)
+            await self._fetch.put(message, update.position, update.result, answer)
             if message.HasField("error"):
                 self._subscriptions.end(update)
             elif message.next_offset != update.result.next_offset:
                 self._subscriptions.continue_at(update, message.next_offset)
-                if message.next_offset == update.asked.offset:
+                if message.next_offset == update.position.offset:
                     # The partition's first record does not fit, so the partition comes first in the next response.
                     del response.partitions[-1]
                     break

@@ -154,7 +154,7 @@ class IdlePolls:
 
     def wait_for_records(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> "IdlePollWait | None":
         """Wait for new records as long as the consumer wants. Returns None if the request or response may differ."""
-        if not poll.is_asked(frame) or not self._quotas.none:
+        if not poll.is_asked(frame) or not self._quotas.is_empty:
             return None
         if poll.session is not None and not self._sessions.has(poll.session):
             return None

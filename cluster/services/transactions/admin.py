@@ -53,7 +53,8 @@ class TransactionAdminService:
     async def list_transactions(self, caller: Caller) -> dict[str, TransactionMetadata]:
         """Return the ids of this node. Fails if the lists of all nodes together would be incomplete."""
         topic = self._metadata_view.image.topic(TRANSACTIONS_TOPIC)
-        for number, registration in topic.partitions.items() if topic else ():
+        partitions = topic.partitions if topic else {}
+        for number, registration in partitions.items():
             if registration.leader < 0:
                 raise CoordinatorNotAvailableError(f"{TRANSACTIONS_TOPIC}-{number} has no leader: start its replicas")
         return await self._transactions.list_all(caller)

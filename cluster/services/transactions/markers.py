@@ -149,13 +149,14 @@ class MarkerSender:
         coordinators.runtime.on_committed.add(lambda *_: self._changed.set())
 
     async def send_markers(self) -> None:
-        """Run until cancelled."""
+        """Send the markers of each prepared transaction in a task of its own, until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             while await self._changed.wait():
                 self._changed.clear()
                 for shard in self._coordinators.runtime.shards():
-                    for decision in shard.machine.take_decisions() if shard.is_loaded else ():
-                        tasks.create_task(self._complete(shard, decision))
+                    if shard.is_loaded:
+                        for decision in shard.machine.take_decisions():
+                            tasks.create_task(self._complete(shard, decision))
 
     async def _complete(self, shard: TransactionShard, decision: Decision) -> None:
         attempt = partial(self._attempt, shard, decision, set(decision.metadata.partitions))

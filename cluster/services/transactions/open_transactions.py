@@ -45,21 +45,21 @@ class PartitionProducer(NamedTuple):
 
 
 class OpenTransaction(NamedTuple):
-    """A transaction in one partition. Any append of its producer changes `last_offset`.
-
-    age_ms: since its start if its coordinator has answered, otherwise since its last batch. transactional_id: empty if
-    it is unknown or denied. shows_producer: the caller may know the producer id.
-    """
+    """An open transaction in one partition."""
 
     key: PartitionProducer
     producer_epoch: int
     first_offset: int
     last_offset: int
+    """Any append of its producer changes this offset."""
     leader_epoch: int
     age_ms: int
+    """The time since its start if its coordinator has answered, otherwise since its last batch."""
     transactional_id: str = ""
+    """Empty if the id is unknown, or denied to the caller."""
     is_hanging: bool = False
     shows_producer: bool = True
+    """Whether the caller may know the producer id."""
 
 
 class FindTransactionalIds(Struct, frozen=True):
@@ -69,10 +69,12 @@ class FindTransactionalIds(Struct, frozen=True):
 
 
 class TransactionalIdsFound(Struct, frozen=True):
-    """searched: partitions of `__transaction_state`. ids: each with the age of its transaction in milliseconds."""
+    """A node's answer to `FindTransactionalIds`."""
 
     searched: list[int]
+    """The partitions of `__transaction_state` that it has searched."""
     ids: list[tuple[PartitionProducer, str, int]]
+    """The transactional id of each producer, with the age of its transaction in milliseconds."""
 
 
 FIND_IDS: RpcMethod[FindTransactionalIds, TransactionalIdsFound] = RpcMethod(
@@ -146,9 +148,11 @@ class OpenTransactionService:
         positions: dict[tuple[str, int], tuple[int, OpenTransaction | None]] = {}
         with suppress(CoordinatorError):
             shard = self._groups.shard(group_id)
-            async for where, producer_id in in_slices(shard.require_loaded().offsets.pending_producers(group_id)):
-                if where in offsets:
-                    positions[where] = -1, self._observe(shard.partition, producer_id)
+            async for topic_partition, producer_id in in_slices(
+                shard.require_loaded().offsets.pending_producers(group_id)
+            ):
+                if topic_partition in offsets:
+                    positions[topic_partition] = -1, self._observe(shard.partition, producer_id)
         async for name, offset in in_slices(offsets.items()):
             with suppress(OttlaError):
                 partition = self._led(*name)
@@ -178,13 +182,16 @@ class OpenTransactionService:
 
     def _is_unchanged(self, before: OpenTransaction) -> bool:
         topic, index, producer_id = before.key
-        now = self._observe(self._led(topic, index), producer_id)
-        return now is not None and (now.leader_epoch, now.last_offset) == (before.leader_epoch, before.last_offset)
+        current = self._observe(self._led(topic, index), producer_id)
+        return current is not None and (current.leader_epoch, current.last_offset) == (
+            before.leader_epoch,
+            before.last_offset,
+        )
 
     async def _identify(
         self, caller: Caller, observed: Sequence[OpenTransaction | None], *, needs_all: bool = False
     ) -> dict[PartitionProducer, OpenTransaction]:
-        """Add what the coordinators know. needs_all: raise an error if one that does not answer may know more."""
+        """Add what the coordinators know. With `needs_all`, raise an error if a silent one may know more."""
         transactions = {transaction.key: transaction for transaction in observed if transaction is not None}
         keys, allows = list(transactions), self._authorizer.allows
         for start in range(0, len(keys), LOOKUPS_MAX):
@@ -222,14 +229,16 @@ class OpenTransactionService:
 
     async def handle_rpc(self, request: FindTransactionalIds) -> TransactionalIdsFound:
         """Search the loaded coordinators of this node, regardless of ACLs."""
-        reply, wanted = TransactionalIdsFound([], []), set(request.producers)
-        producer_ids = {key.producer_id for key in wanted}
+        reply, producers = TransactionalIdsFound([], []), set(request.producers)
+        producer_ids = {key.producer_id for key in producers}
         for shard in self._coordinators.runtime.served():
             with suppress(CoordinatorError):
                 async for name, metadata in in_slices(shard.require_loaded().open.copy().items()):
                     producer_id, age_ms = metadata.producer.producer_id, metadata.age_ms(self._clock.wall_ms())
-                    async for partition in in_slices(metadata.partitions if producer_id in producer_ids else ()):
-                        if (key := PartitionProducer(*partition, producer_id)) in wanted:
+                    if producer_id not in producer_ids:
+                        continue
+                    async for partition in in_slices(metadata.partitions):
+                        if (key := PartitionProducer(*partition, producer_id)) in producers:
                             reply.ids.append((key, name, age_ms))
                 reply.searched.append(shard.partition.identity.partition)
         return reply

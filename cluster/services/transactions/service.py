@@ -113,7 +113,8 @@ class TransactionService:
     ) -> ProducerTransaction:
         """Return the transaction for one call of `ProduceService` or `GroupService.commit`.
 
-        request: its row in the table of required rights. adds_partitions: the client does not add them (KIP-890).
+        `request` names a row in the table of required rights. With `adds_partitions`, the partitions' leaders add them
+        to the transaction instead of the client (KIP-890).
         """
         self._check_id(caller, request, transactional_id)
         return ProducerTransaction(self._verifications, transactional_id, adds_partitions=adds_partitions)

@@ -130,9 +130,9 @@ def test_the_quota_state_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_a_fetch_is_limited_to_the_burst_size() -> None:
     harness = of_client("c")
-    assert harness.quotas.most(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 10**9) == FREE
-    assert harness.quotas.most(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 5) == 5
-    assert harness.quotas.most(ANYBODY._replace(client_id="x"), PRODUCER_BYTE_RATE, 10**9) == 10**9
+    assert harness.quotas.limit_to_burst(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 10**9) == FREE
+    assert harness.quotas.limit_to_burst(ANYBODY._replace(client_id="c"), PRODUCER_BYTE_RATE, 5) == 5
+    assert harness.quotas.limit_to_burst(ANYBODY._replace(client_id="x"), PRODUCER_BYTE_RATE, 10**9) == 10**9
 
 
 def test_throttle_time_is_in_whole_milliseconds() -> None:

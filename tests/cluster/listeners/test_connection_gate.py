@@ -56,10 +56,10 @@ def test_an_address_has_its_own_quota_or_the_default() -> None:
 def test_quotas_of_addresses_keep_requests_on_the_path_without_quotas() -> None:
     limits = Limits({None: 1})
     clients = ClientQuotas(limits.metadata, limits.clock)
-    before = clients.none
+    before = clients.is_empty
     more = {**limits.metadata.image.quotas, entity({USER: "anna"}): {PRODUCER_BYTE_RATE: 1.0}}
     limits.metadata.image = MetadataImage(quotas=more)
-    assert (before, clients.none) == (True, False)
+    assert (before, clients.is_empty) == (True, False)
 
 
 class FakeSocket(asyncio.Protocol):

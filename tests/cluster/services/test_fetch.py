@@ -14,7 +14,14 @@ from ottla.cluster.errors import (
 from ottla.cluster.replication.partition import Partition
 from ottla.cluster.replication.read_replica import ReplicaBehindError
 from ottla.cluster.security.caller import Caller
-from ottla.cluster.services.fetch import A_ROUND, FROM_LEADER, FetchClient, Fetched, FetchPosition, FetchService
+from ottla.cluster.services.fetch import (
+    FROM_LEADER,
+    PARTITIONS_PER_STEP,
+    FetchClient,
+    Fetched,
+    FetchPosition,
+    FetchService,
+)
 from ottla.cluster.services.offsets import OffsetFound, OffsetQuery, OffsetService
 from ottla.kraft.metadata.errors import FencedLeaderEpochError
 from ottla.lab.loop import simulate
@@ -72,7 +79,7 @@ async def test_the_wait_ends_when_there_is_enough() -> None:
 
 def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
     """Reading 2,000 partitions at once used to block the event loop for half a second."""
-    count = 5 * A_ROUND
+    count = 5 * PARTITIONS_PER_STEP
 
     async def run() -> None:
         partitions = [leading(index) for index in range(count)]
@@ -101,7 +108,7 @@ def test_a_fetch_of_thousands_of_partitions_yields_and_misses_nothing() -> None:
         began_s = loop.time()
         found = await harness.fetch(ANYBODY, wanted, max_wait_s=5.0, min_bytes=1, max_bytes=1000)
         waiting.cancel()
-        assert len(set(read_in[:count])) >= count // A_ROUND - 1
+        assert len(set(read_in[:count])) >= count // PARTITIONS_PER_STEP - 1
         assert found[0].next_offset == 1
         assert loop.time() == began_s
         assert sum(len(each.on_commit) for each in partitions) == 0

@@ -26,9 +26,9 @@ from tests.cluster.groups.consumer.harness import G, Harness
 from tests.support.callers import ANYBODY
 from tests.support.clocks import SetClock
 
-A_PART = 500
-MANY = 2 * A_PART + 1
-PARTS = [A_PART, A_PART, 1]
+ITEMS_PER_STEP = 500
+MANY = 2 * ITEMS_PER_STEP + 1
+PARTS = [ITEMS_PER_STEP, ITEMS_PER_STEP, 1]
 
 
 class Node:
@@ -84,7 +84,7 @@ def test_offsets_are_committed_in_chunks() -> None:
 def test_a_rejected_chunk_fails_the_remaining_ones() -> None:
     node = Node(ends_after=1)
     codes = simulate(node.commit())
-    assert codes == [ErrorCode.NONE] * A_PART + [ErrorCode.NOT_COORDINATOR] * (MANY - A_PART)
+    assert codes == [ErrorCode.NONE] * ITEMS_PER_STEP + [ErrorCode.NOT_COORDINATOR] * (MANY - ITEMS_PER_STEP)
 
 
 @pytest.mark.virtual_time

@@ -8,7 +8,7 @@ import pytest
 from ottla.cluster.event_loop import yield_budget
 from ottla.cluster.security.authorization.authorizer import AllowAll
 from ottla.cluster.services.admin import AdminService
-from ottla.cluster.services.request_splitting import A_PART
+from ottla.cluster.services.request_splitting import ITEMS_PER_REQUEST
 from ottla.common.interleaving import INTERLEAVING
 from ottla.kraft.metadata.errors import PolicyViolationError
 from ottla.kraft.metadata.image import EMPTY_IMAGE
@@ -46,15 +46,15 @@ def topics(count: int, partitions: int = 1) -> CreateTopics:
 
 
 def test_many_topics_are_created_in_chunks_and_reported_in_order() -> None:
-    reply, asked = change(topics(2 * A_PART + 1))
-    assert asked == [A_PART, A_PART, 1]
+    reply, asked = change(topics(2 * ITEMS_PER_REQUEST + 1))
+    assert asked == [ITEMS_PER_REQUEST, ITEMS_PER_REQUEST, 1]
     assert isinstance(reply, TopicsCreated)
-    assert [each.name for each in reply.topics] == [f"t{n}" for n in range(2 * A_PART + 1)]
+    assert [each.name for each in reply.topics] == [f"t{n}" for n in range(2 * ITEMS_PER_REQUEST + 1)]
 
 
 def test_small_and_non_list_requests_are_not_split() -> None:
-    requests = (topics(A_PART), topics(0), ElectLeaders(), CreatePartitions(topic="t", total_count=9))
-    assert [change(each)[1] for each in requests] == [[A_PART], [0], [1], [1]]
+    requests = (topics(ITEMS_PER_REQUEST), topics(0), ElectLeaders(), CreatePartitions(topic="t", total_count=9))
+    assert [change(each)[1] for each in requests] == [[ITEMS_PER_REQUEST], [0], [1], [1]]
 
 
 def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +80,7 @@ def test_a_split_request_yields_between_chunks(monkeypatch: pytest.MonkeyPatch) 
         early: Any = NotesTurns()
         nothing: Any = None
         admin = AdminService(1, early, nothing, {}, nothing, nothing, authorizer=AllowAll())
-        await admin.change(ANYBODY, topics(10 * A_PART), None)
+        await admin.change(ANYBODY, topics(10 * ITEMS_PER_REQUEST), None)
         other.cancel()
 
     simulate(run())

@@ -301,7 +301,7 @@ async def test_a_subscription_continues_from_remote_to_local_records() -> None:
             await until(lambda: subscriptions.ready, 1.0, "records")
             if update := await subscriptions.take_update(1000):
                 assert update.result.error is None
-                offset = update.following.offset
+                offset = update.next_position.offset
 
 
 async def test_a_chunk_knows_the_aborted_transactions_that_end_in_later_objects() -> None:

@@ -44,11 +44,11 @@ class CallGuard:
     @property
     def is_needed(self) -> bool:
         """Whether a call may be refused or delayed at the moment."""
-        return self._guard is not None or not self._quotas.none
+        return self._guard is not None or not self._quotas.is_empty
 
     async def answer_guarded(self, caller: Caller, request: Any, handler: CallHandler) -> Any:
         """Return the response. Raises AuthorizationError, NotCaughtUpError, ThrottlingQuotaExceededError."""
-        if self._quotas.none:
+        if self._quotas.is_empty:
             return await self._authorized(caller, request, handler)
         throttle = CallThrottle(self._quotas, caller, self._call)
         await throttle.wait_for_quota(DELAY_MAX_S)

@@ -78,7 +78,7 @@ class ThrottledContext:
     def read(self) -> Awaitable[object]:
         """Return the next request. A consumer waits only for its first one, so that acknowledgements are not late."""
         waits, self._has_read = self._produces or not self._has_read, True
-        if self._quotas.none or not waits:
+        if self._quotas.is_empty or not waits:
             reading: Awaitable[object] = self._context.read()
             return reading
         return self._read_within_quota()
@@ -91,7 +91,7 @@ class ThrottledContext:
 
     def write(self, message: object) -> Awaitable[None]:
         """Send a response. The pause follows it, so that the next response is built with the newest ACLs."""
-        if self._quotas.none or self._produces:
+        if self._quotas.is_empty or self._produces:
             writing: Awaitable[None] = self._context.write(message)
             return writing
         return self._write_within_quota(message)

@@ -97,14 +97,14 @@ class ApiDispatcher:
             head = response_header(ApiKey.FETCH, header.correlation_id, flexible=flexible)
             asked = PollRequest(frame, header.body_at)
             work = self._fetch.answer(client, request, mute, asked)
-            pieces = await (work if self._quotas.none else self._quotas.timed(client.caller, work))
+            pieces = await (work if self._quotas.is_empty else self._quotas.timed(client.caller, work))
             if len(frame) > MAX_BYTES_PER_STEP:
                 lists = [*long_lists(request)]
                 del request
                 await clear_in_pieces(*lists)
             return [head, *pieces]
         api = self._apis[header.api_key]
-        if self._quotas.none:
+        if self._quotas.is_empty:
             return [await serve(api, client, header, frame)]
         throttled = KafkaApi(api.request, partial(self._answer_throttled, api, mute))
         return [await self._quotas.timed(client.caller, serve(throttled, client, header, frame))]

@@ -176,7 +176,7 @@ class KafkaFetch:
         asked = await collect_in_pieces((each for _, each in known), yield_budget)
         wait_s = 0.0 if results else min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
         most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES)
-        most = self.quotas.most(client.caller, CONSUMER_BYTE_RATE, most)
+        most = self.quotas.limit_to_burst(client.caller, CONSUMER_BYTE_RATE, most)
         found = await self._handler.fetch(
             client.caller,
             asked,

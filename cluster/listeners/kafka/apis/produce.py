@@ -59,7 +59,7 @@ class KafkaProduce:
         connection: the protocol has no other way to report it. The returned coroutine must finish before the
         connection's next request begins. Raises WireError.
         """
-        began_s = None if self._quotas.none else real_time.perf_counter()
+        began_s = None if self._quotas.is_empty else real_time.perf_counter()
         received_ns = client.received_ns or perf_counter_ns()
         request = decode_produce(frame[header.body_at :], header.api_version)
         throttle_s = 0.0 if began_s is None else self._throttle_s(client.caller, len(frame))
