@@ -102,7 +102,7 @@ from ottla.storage.log_directory import LogDirectory
 log = get_logger("broker")
 
 FOLDER_ID_BYTES = 16
-LONGEST_MAX_WAIT_MS = 1500
+MAX_DELAYED_ELECTION_MS = 1500
 """The longest time, including jitter, that a voter waits for a leader whose heartbeats are late."""
 
 
@@ -134,7 +134,7 @@ class Broker:
         self._make_lease()
         self._make_replicas()
         self._make_groups()
-        self._make_handlers()
+        self._make_services()
         self._make_transactions()
         self._make_object_storage()
         self._make_publishing()
@@ -187,7 +187,7 @@ class Broker:
         config = self.config
         if not config.authorizer_class_name:
             return AllowAll()
-        super_users = [each.strip() for each in config.super_users.split(";") if each.strip()]
+        super_users = [user.strip() for user in config.super_users.split(";") if user.strip()]
         return StandardAuthorizer(
             self.metadata, self.clock, super_users, allow_if_no_acl=config.allow_everyone_if_no_acl_found
         )
@@ -203,7 +203,7 @@ class Broker:
                 node_id=self.node_id,
                 directory_id=store.metadata_directory_id,
                 election_timeout_ms=election_ms,
-                delayed_election_timeout_ms=LONGEST_MAX_WAIT_MS - election_ms,
+                delayed_election_timeout_ms=MAX_DELAYED_ELECTION_MS - election_ms,
                 heartbeat_interval_ms=config.controller_quorum_heartbeat_interval_ms,
             ),
             store,
@@ -225,15 +225,17 @@ class Broker:
         config, environment = self.config, self.environment
         self.health_watch = HealthWatch(self.driver, self.clock, config.static, config.broker_heartbeat_interval_ms)
         self.controller = QuorumController(
-            Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
-            BrokerLeases(config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node),
-            self.health_watch,
-            self.metadata,
-            self.driver,
-            self.links,
-            self.clock,
-            environment.disk,
-            environment.counters.commits,
+            controller=Controller(environment.rng, config.formation_defaults | config.static, random.SystemRandom()),
+            leases=BrokerLeases(
+                config.broker_session_timeout_ms, config.broker_heartbeat_interval_ms, self.driver.node
+            ),
+            health=self.health_watch,
+            metadata=self.metadata,
+            driver=self.driver,
+            peers=self.links,
+            clock=self.clock,
+            disk=environment.disk,
+            commits=environment.counters.commits,
         )
         self.controller.bootstrap = Bootstrap(metadata_level=config.initial_metadata_level)
         self.controller_client = ControllerClient(self.rpc, self.controller_location, self.controller, self.metadata)
@@ -325,7 +327,7 @@ class Broker:
             self.replicas, self.partitions, self.metadata, self.clock, self.group_settings, self.environment.rng
         )
 
-    def _make_handlers(self) -> None:
+    def _make_services(self) -> None:
         """Create the services for client requests, which all listeners share."""
         traffic = self.environment.counters.traffic
         self.produce = ProduceService(self.partitions, self.clock, traffic)
@@ -366,31 +368,31 @@ class Broker:
             self.transactions, coordinators, location, self.admin, self.rpc
         )
         self.open_transactions = OpenTransactionService(
-            self.partitions,
-            coordinators,
-            self.coordinators,
-            self.markers,
-            self.admin,
-            self.rpc,
-            self.clock,
-            self.authorizer,
+            partitions=self.partitions,
+            coordinators=coordinators,
+            groups=self.coordinators,
+            markers=self.markers,
+            metadata_view=self.admin,
+            rpc=self.rpc,
+            clock=self.clock,
+            authorizer=self.authorizer,
         )
         self.marker_sender = MarkerSender(coordinators, self.markers, self.admin, self.rpc)
 
     def _make_object_storage(self) -> None:
         dependencies = StorageDependencies(
-            self.config,
-            self.metadata,
-            self.replicas,
-            self.housekeeping,
-            self.driver,
-            self.controller,
-            self.controller_client,
-            self.transaction_coordinators,
-            self.clock,
-            self.environment.rng,
-            self.environment.disk,
-            self.environment.open_store,
+            config=self.config,
+            metadata=self.metadata,
+            replicas=self.replicas,
+            housekeeping=self.housekeeping,
+            driver=self.driver,
+            controller=self.controller,
+            controller_client=self.controller_client,
+            transactions=self.transaction_coordinators,
+            clock=self.clock,
+            rng=self.environment.rng,
+            disk=self.environment.disk,
+            open_store=self.environment.open_store,
         )
         self.object_storage = ObjectStorageService(dependencies, self.rpc, self.controller_location)
         self.admin.check_store = self.object_storage.check_store
@@ -423,22 +425,22 @@ class Broker:
         leaders = PartitionLeaderClient(self.admin, self.fetch, self.offsets, self.delete_records, self.rpc)
         self.metadata.on_change.add(leaders.end_reads_from_old_leaders)
         dependencies = ConsumerDependencies(
-            self.incarnation,
-            self.lease,
-            self.admin,
-            GroupTopics(self.admin),
-            GroupCoordinatorClient(self.groups, self.group_location, self.metadata, self.rpc),
-            leaders,
-            self.fetch,
-            self.publish,
-            EarliestClock(self.clock),
-            self.environment.rng,
-            JoinLimiter(),
-            ServiceEpoch(self.admin),
-            CoarseTimers(),
-            RateLimitedLogger(get_logger("consumers"), LASTING_S),
-            self.authorizer,
-            self.environment.counters.consumers,
+            incarnation=self.incarnation,
+            lease=self.lease,
+            metadata_view=self.admin,
+            side_topics=GroupTopics(self.admin),
+            groups=GroupCoordinatorClient(self.groups, self.group_location, self.metadata, self.rpc),
+            leaders=leaders,
+            fetch=self.fetch,
+            publish=self.publish,
+            clock=EarliestClock(self.clock),
+            rng=self.environment.rng,
+            join_limiter=JoinLimiter(),
+            service_epoch=ServiceEpoch(self.admin),
+            timetable=CoarseTimers(),
+            lines=RateLimitedLogger(get_logger("consumers"), LASTING_S),
+            authorizer=self.authorizer,
+            counters=self.environment.counters.consumers,
         )
         self.deliveries = ConsumerRegistry(dependencies, memory_share(self.config))
         self.pulls = PullService(

@@ -29,17 +29,18 @@ from ottla.cluster.settings.endpoints import listeners
 
 
 class ConsoleParts(NamedTuple):
-    """The parts of a node from which the API is assembled. security: by listener."""
+    """The parts of a node from which the API is assembled."""
 
     broker: Broker
     security: Mapping[str, ListenerSecurity]
+    """The security of each listener, by its name."""
     sessions: SharedSessions | None
     observer: NodeObserver
     events: NodeEvents
     worker: ConsoleWorker
 
     def assemble_api(self, calls: OpenCalls) -> ConsoleApi:
-        """Return the API. calls: ends its requests when the node stops."""
+        """Return the API, whose requests `calls` ends when the node stops."""
         broker = self.broker
         anonymous = AnonymousAccess(listeners(broker.config), self.security)
         site = SiteParts(broker.config, broker.metadata, broker.clock, anonymous, self.sessions)
@@ -50,7 +51,13 @@ class ConsoleParts(NamedTuple):
         broker, events, authorizer = self.broker, self.events, self.broker.authorizer
         state = StateSources(self.observer, broker.survey, authorizer)
         lab = LabParts(
-            events.faults, events.exchange, broker.metadata, broker.clock, authorizer, events.audit, self.worker
+            faults=events.faults,
+            exchange=events.exchange,
+            metadata=broker.metadata,
+            clock=broker.clock,
+            authorizer=authorizer,
+            audit=events.audit,
+            worker=self.worker,
         )
         return [
             RightsRoutes(authorizer, is_read_only=broker.config.console_read_only),

@@ -43,13 +43,15 @@ class HttpEndpoints:
         security = node_security.listeners
         self.counters = NodeCounters()
         self.listeners = [
-            HttpListener(each, security[each.name], SendBudget.of(config.for_listener(each.name)))
-            for each in endpoints
-            if each.is_http
+            HttpListener(endpoint, security[endpoint.name], SendBudget.of(config.for_listener(endpoint.name)))
+            for endpoint in endpoints
+            if endpoint.is_http
         ]
         self._config = config
         self._logins = HttpLogins(security)
-        self._hides_reasons = bool(config.authorizer_class_name) or any(it.requires_login for it in security.values())
+        self._hides_reasons = bool(config.authorizer_class_name) or any(
+            listener.requires_login for listener in security.values()
+        )
         starting: HttpPage = ReadyStatePage() if self._hides_reasons else StartingPage()
         self._pages: dict[str, HttpPage] = {
             "/livez": LivePage(),
@@ -60,14 +62,15 @@ class HttpEndpoints:
         self.console = NodeConsole(config, node_security)
 
     async def serve_endpoints(self, advertised: Mapping[str, Endpoint]) -> None:
-        """Serve until cancelled. advertised: the advertised endpoints, whose host names requests may use."""
-        names = [each.host for each in advertised.values()]
+        """Serve until cancelled. Requests may use the host names of the `advertised` endpoints."""
+        names = [endpoint.host for endpoint in advertised.values()]
         hosts = AllowedHosts([*names, *self._config.http_allowed_hosts.split(",")])
         origins = AllowedOrigins(self._config.http_allowed_origins.replace(",", " ").split())
         site = HttpRouter(hosts, self._pages, self._calls, origins, self._logins, self.console)
-        for listener in self.listeners if self._config.console_enable else ():
-            scheme = "https" if listener.security.protocol.uses_tls else "http"
-            log.info("web console", url=f"{scheme}://{advertised[listener.endpoint.name].address}")
+        if self._config.console_enable:
+            for listener in self.listeners:
+                scheme = "https" if listener.security.protocol.uses_tls else "http"
+                log.info("web console", url=f"{scheme}://{advertised[listener.endpoint.name].address}")
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
                 tasks.create_task(listener.run_listener(site))
@@ -77,7 +80,7 @@ class HttpEndpoints:
         kafka = list(listeners)
 
         def connections() -> dict[str, int]:
-            return {each.endpoint.name: each.connections for each in kafka}
+            return {listener.endpoint.name: listener.connections for listener in kafka}
 
         node = NodeSurvey(broker, disk, self.counters, connections)
         metrics = NodeMetrics(node, self._config.metrics_names)

@@ -33,7 +33,7 @@ class KillableProcess:
         try:
             if pid_file and read_pid_file(pid_file) == (os.getpid(), start_stamp(os.getpid())):
                 node = [sys.executable, "-m", "ottla", "server", "--config", str(self._config)]
-                node += [part for each in self._assignments for part in ("--set", each)]
+                node += [part for assignment in self._assignments for part in ("--set", assignment)]
                 command = [*HELPER, "start", str(restart_after_s), *node]
                 write_pid_file(pid_file, subprocess.Popen(command, start_new_session=True).pid)
         finally:

@@ -21,7 +21,7 @@ class Lifecycle:
 
     def __init__(self, broker: Broker) -> None:
         self._broker = broker
-        self._stop_asked = asyncio.Event()
+        self._stop_requested = asyncio.Event()
 
     async def run_broker(self) -> None:
         """Run until `stop` and the controlled shutdown are complete. Raises errors that make the node unusable."""
@@ -51,10 +51,10 @@ class Lifecycle:
                         broker.object_storage.run_when_needed(),
                         broker.deliveries.run_consumers(),
                         broker.member_notifier.run_member_sweeps(),
-                        self._live(),
+                        self._join_cluster(),
                     )
                 ]
-                await self._stop_asked.wait()
+                await self._stop_requested.wait()
                 await self._leave()
                 for task in running:
                     task.cancel()
@@ -70,24 +70,24 @@ class Lifecycle:
 
     def stop(self) -> None:
         """Request a controlled shutdown: leaderships move first."""
-        self._stop_asked.set()
+        self._stop_requested.set()
 
-    async def _live(self) -> None:
+    async def _join_cluster(self) -> None:
         """Join the quorum, register, then follow the metadata."""
         broker = self._broker
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(broker.joiner.maintain_membership())
-            tasks.create_task(self._look_for_foreign_voters())
+            tasks.create_task(self._check_foreign_voters())
             tasks.create_task(broker.lease.run_lease_renewals())
             await broker.lease.registered.wait()
             await broker.metadata.applied(broker.incarnation.broker_epoch)
             # The node may be unfenced from now on, and report that it serves while it waits for the disk.
             broker.authorizer.mark_loaded()
             await broker.directory.set_cluster_id(broker.image.cluster_id)
-            self._tell_ignored_settings()
+            self._log_ignored_settings()
             broker.follower.start_following()
 
-    def _tell_ignored_settings(self) -> None:
+    def _log_ignored_settings(self) -> None:
         static = self._broker.config.static
         for key in ignored_static(self._broker.image, static):
             log.warning(
@@ -97,7 +97,7 @@ class Lifecycle:
                 to_change_it=f"`ottla cluster configs --set {key}={static[key]}`",
             )
 
-    async def _look_for_foreign_voters(self) -> None:
+    async def _check_foreign_voters(self) -> None:
         try:
             await self._broker.foreign_voters.run_voter_checks()
         except LeftBehindError:

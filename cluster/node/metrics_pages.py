@@ -26,7 +26,7 @@ class NodeMetrics:
     """/metrics: this node, with the names of Kafka's JMX beans."""
 
     def __init__(self, node: NodeSurvey, names: str) -> None:
-        """names: a key of SPELLINGS, from the setting `metrics.names`."""
+        """Choose the spelling by `names`, the value of the setting `metrics.names`."""
         self._node = node
         self._spelling = SPELLINGS[names]
 
@@ -80,8 +80,8 @@ class TargetsPage:
     async def get(self, request: HttpRequest, /) -> HttpResponse:
         """Return the targets, or 503 while no node is known: the server then keeps its previous list."""
         brokers = self._metadata.image.brokers.values()
-        found = (http_address(each.listeners, request.listener) for each in brokers)
-        targets = [each for each in found if each]
+        addresses = (http_address(broker.listeners, request.listener) for broker in brokers)
+        targets = [address for address in addresses if address]
         if not targets:
             return refusal(503, "this node knows no nodes yet: it is not in a cluster")
         return json(200, [{"targets": targets}])
@@ -94,24 +94,24 @@ class MetricsPage:
     than a few.
     """
 
-    def __init__(self, dialect: MetricNames, shared_labels: str = "") -> None:
+    def __init__(self, names: MetricNames, shared_labels: str = "") -> None:
         self._shared_labels = shared_labels
-        self._dialect = dialect
-        self._writing = asyncio.Lock()
-        self._written: HttpResponse | None = None
-        self._written_s = 0.0
-        self._written_for = ("", False)
+        self._names = names
+        self._render_lock = asyncio.Lock()
+        self._cached: HttpResponse | None = None
+        self._cached_s = 0.0
+        self._cache_key = ("", False)
 
     async def get(self, request: HttpRequest, /) -> HttpResponse:
         """Return OpenMetrics if the client accepts it, otherwise Prometheus' text format."""
         openmetrics = "application/openmetrics-text" in request.headers.get("accept", "")
-        wanted = (request.query, openmetrics)
-        async with self._writing:
+        cache_key = (request.query, openmetrics)
+        async with self._render_lock:
             now_s = asyncio.get_running_loop().time()
-            stale = now_s - self._written_s >= FRESH_S or wanted != self._written_for
-            if self._written is None or stale:
-                families = await self._dialect.families(request.query)
+            stale = now_s - self._cached_s >= FRESH_S or cache_key != self._cache_key
+            if self._cached is None or stale:
+                families = await self._names.families(request.query)
                 body = await render(families, openmetrics=openmetrics, shared=self._shared_labels)
-                self._written = HttpResponse(200, OPENMETRICS if openmetrics else PLAIN, body)
-                self._written_s, self._written_for = now_s, wanted
-            return self._written
+                self._cached = HttpResponse(200, OPENMETRICS if openmetrics else PLAIN, body)
+                self._cached_s, self._cache_key = now_s, cache_key
+            return self._cached

@@ -89,19 +89,21 @@ class Node:
         process: LabProcess | None = None,
         host: HostMember | None = None,
     ) -> None:
-        """machine: the host to run on; defaults to this one. process: lets the lab kill and pause the node, if it has
-        a process to itself. host: given if it is one of several nodes. Raises ConfigurationError.
+        """Load the node's certificates. Raises ConfigurationError.
+
+        The node runs on `machine`, by default on this one. With `process`, the lab can kill and pause it. `host` is
+        given if it is one of several nodes of a host.
         """
         self._host = host
         self._process = process
         self._config = config
         self.security = NodeSecurity(config)
-        self._machine = machine or HostPlatform()
+        self._platform = machine or HostPlatform()
         self.broker: Broker | None = None
         """The broker behind the listeners, once the data directory is open."""
         self._access: NodeAccess | None = None
         self._request_memory = RequestMemory(memory_share(config))
-        self._signalled, self._stop_asked = asyncio.Event(), asyncio.Event()
+        self._signalled, self._stop_requested = asyncio.Event(), asyncio.Event()
         self.serving = asyncio.Event()
         """Set once the broker is unfenced and its listeners are open."""
 
@@ -109,19 +111,19 @@ class Node:
         """Open the data directory, join the cluster and serve. Raises OttlaError when the node cannot run."""
         config = self._config
         _log_settings(config)
-        disk = self._machine.mount(config.log_dir)
+        disk = self._platform.mount(config.log_dir)
         try:
             refuse_security_removal(disk, config, self.security.access_controls)
-            watch = HttpEndpoints(config, listeners(config).values(), self.security)
-            watch.counters.tls = self.security.tls_counters
-            node_listeners = self._bind(watch)
+            http = HttpEndpoints(config, listeners(config).values(), self.security)
+            http.counters.tls = self.security.tls_counters
+            node_listeners = self._bind(http)
             ports = {listener.endpoint.name: listener.port for listener in node_listeners.grpc}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.kafka}
             ports |= {listener.endpoint.name: listener.port for listener in node_listeners.http}
             peer_listen = listeners(config)[PEER]
             endpoints = advertised(config, ports, socket.gethostname())
             self.security.check_advertised_hosts(endpoints)
-            self._config = _completed(config, endpoints)
+            self._config = _complete_config(config, endpoints)
             network = NodeNetwork(
                 config.node_id,
                 peer_listen.address,
@@ -130,53 +132,55 @@ class Node:
                 advertised=endpoints[PEER].address,
                 control_port=control_port(config),
             )
-            wired = self._machine.wired(network)
+            peer_network = self._platform.wired(network)
             if config.lab_enable and config.console_enable:
-                wired = LabNetwork(wired, config.node_id)
-            environment = BrokerEnvironment(disk, wired, random.Random(), self._machine.wall_clock, watch.counters)
+                peer_network = LabNetwork(peer_network, config.node_id)
+            environment = BrokerEnvironment(
+                disk, peer_network, random.Random(), self._platform.wall_clock, http.counters
+            )
             async with asyncio.TaskGroup() as tasks:
-                watching = tasks.create_task(watch.serve_endpoints(endpoints))
-                closing = tasks.create_task(self._close_console_when_asked(watch))
+                serving_http = tasks.create_task(http.serve_endpoints(endpoints))
+                closing = tasks.create_task(self._close_console_on_stop(http))
                 renewing = tasks.create_task(self.security.run_renewals())
                 try:
-                    await self._serve(environment, node_listeners, endpoints, watch, network)
+                    await self._serve(environment, node_listeners, endpoints, http, network)
                 finally:
                     for listener in node_listeners.kafka:
                         listener.free_port()
-                watching.cancel()
+                serving_http.cancel()
                 closing.cancel()
                 renewing.cancel()
         finally:
             disk.close()
         log.info("stopped", node=config.node_id)
 
-    def _bind(self, watch: HttpEndpoints) -> NodeListeners:
+    def _bind(self, http: HttpEndpoints) -> NodeListeners:
         """Bind the gRPC and Kafka listeners. Raises ListenerError."""
-        found, memory = NodeListeners([], [], watch.listeners), memory_share(self._config)
+        node_listeners, memory = NodeListeners([], [], http.listeners), memory_share(self._config)
         for name, endpoint in listeners(self._config).items():
             if endpoint.is_grpc:
                 max_calls = self._config.queued_max_grpc_calls
-                found.grpc.append(
+                node_listeners.grpc.append(
                     GrpcListener(endpoint, max_calls, self.security.listeners[name], self._request_memory)
                 )
             elif endpoint.is_kafka:
                 limits = KafkaLimits.of(self._config.for_listener(name), memory)
-                found.kafka.append(
-                    KafkaListener(endpoint, limits, watch.counters.requests, self.security.listeners[name])
+                node_listeners.kafka.append(
+                    KafkaListener(endpoint, limits, http.counters.requests, self.security.listeners[name])
                 )
-        return found
+        return node_listeners
 
     async def _serve(
         self,
         environment: BrokerEnvironment,
         node_listeners: NodeListeners,
         endpoints: dict[str, Endpoint],
-        watch: HttpEndpoints,
+        http: HttpEndpoints,
         network: NodeNetwork,
     ) -> None:
         broker = self.broker = await Broker.open(self._config, environment, endpoints)
         self.security.enforce_quotas(AddressQuotas(broker.metadata, broker.clock))
-        watch.opened(broker, environment.disk, node_listeners.kafka, self._host)
+        http.opened(broker, environment.disk, node_listeners.kafka, self._host)
         try:
             await record_access_controls(broker.directory, self.security.access_controls)
             if self.security.is_configured:
@@ -186,29 +190,29 @@ class Node:
                 services.log_dir.on_audit_event.add(self._access.audit.record_event)
             broker.produce.slow_requests.set_threshold(self._config.slow_request_threshold_ms)
             if self._config.console_enable:
-                watch.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
+                http.console.events = NodeEvents(broker, self._process, self._access.audit if self._access else None)
                 memory = self._request_memory
-                for_consoles = grpc_services(broker, PEER, watch.counters.requests, services.log_dir, memory)
+                for_consoles = grpc_services(broker, PEER, http.counters.requests, services.log_dir, memory)
                 serve_forwarded_calls(network.grpc, memory, *for_consoles)
-            await self._live(broker, node_listeners, services, watch, network)
+            await self._run_broker(broker, node_listeners, services, http, network)
         finally:
-            await run_uncancelled(self._end_calls(node_listeners, watch))
+            await run_uncancelled(self._end_calls(node_listeners, http))
 
-    async def _end_calls(self, node_listeners: NodeListeners, watch: HttpEndpoints) -> None:
+    async def _end_calls(self, node_listeners: NodeListeners, http: HttpEndpoints) -> None:
         # HTTP clients are disconnected while the gRPC listeners close.
-        await watch.end_http_calls()
+        await http.end_http_calls()
         for listener in node_listeners.grpc:
             await listener.close_listener()
 
-    async def _close_console_when_asked(self, watch: HttpEndpoints) -> None:
-        await self._stop_asked.wait()
-        await watch.console.end_console_requests()
+    async def _close_console_on_stop(self, http: HttpEndpoints) -> None:
+        await self._stop_requested.wait()
+        await http.console.end_console_requests()
 
     def stop_on_signal(self) -> bool:
         """Stop once the controller allows it; at the second call, stop without that. Returns False if the controlled
         shutdown has already begun.
         """
-        if self._stop_asked.is_set():
+        if self._stop_requested.is_set():
             return False
         if self._signalled.is_set() or not self._config.safe_stop_timeout_ms:
             self.stop()
@@ -217,7 +221,7 @@ class Node:
 
     async def _stop_when_safe(self, broker: Broker) -> None:
         await self._signalled.wait()
-        if not self._stop_asked.is_set():
+        if not self._stop_requested.is_set():
             await broker.stop_permission.wait(self._config.safe_stop_timeout_ms / 1000)
             if self._host is not None:
                 await self._host.wait_for_turn_to_stop()
@@ -225,57 +229,60 @@ class Node:
 
     def stop(self) -> None:
         """Request a controlled shutdown."""
-        if self._stop_asked.is_set():
+        if self._stop_requested.is_set():
             return
-        self._stop_asked.set()
+        self._stop_requested.set()
         max_wait_s = self._config.controlled_shutdown_timeout_ms / 1000 + LINGER_S
         asyncio.get_running_loop().call_later(max_wait_s, log_pending_tasks)
 
-    async def _live(
+    async def _run_broker(
         self,
         broker: Broker,
         node_listeners: NodeListeners,
         services: KafkaServices,
-        watch: HttpEndpoints,
+        http: HttpEndpoints,
         network: NodeNetwork,
     ) -> None:
-        life, counters, streams = Lifecycle(broker), watch.counters, watch.console.client_streams
+        lifecycle, counters, streams = Lifecycle(broker), http.counters, http.console.client_streams
         async with asyncio.TaskGroup() as tasks:
-            living = tasks.create_task(life.run_broker())
+            running = tasks.create_task(lifecycle.run_broker())
             for listener in node_listeners.grpc:
-                found = grpc_services(
+                grpc = grpc_services(
                     broker, listener.endpoint.name, counters.requests, services.log_dir, self._request_memory
                 )
                 name, errors = listener.endpoint.name, counters.traffic.errors
-                await listener.start(*(streams.observe_service(each, name, errors) for each in found))
+                await listener.start(*(streams.observe_service(service, name, errors) for service in grpc))
                 log.info("listening", name=listener.endpoint.name, address=listener.endpoint.address)
-            beside = [
+            background = [
                 tasks.create_task(self._announce(broker, node_listeners, counters.loop_delays)),
                 tasks.create_task(self._stop_when_safe(broker)),
-                tasks.create_task(self._stop_when_asked(broker, life, node_listeners)),
-                *(tasks.create_task(self._open(broker, kafka, services)) for kafka in node_listeners.kafka),
+                tasks.create_task(self._stop_on_request(broker, lifecycle, node_listeners)),
+                *(
+                    tasks.create_task(self._open_kafka_listener(broker, kafka, services))
+                    for kafka in node_listeners.kafka
+                ),
             ]
             if self._access is not None:
-                beside.append(tasks.create_task(self._access.run_access()))
+                background.append(tasks.create_task(self._access.run_access()))
             if self._host is not None:
-                beside.append(tasks.create_task(self._host.resize_host(broker)))
-            if watch.console.observer is not None:
-                beside.append(tasks.create_task(watch.console.observer.run_observer()))
+                background.append(tasks.create_task(self._host.resize_host(broker)))
+            if http.console.observer is not None:
+                background.append(tasks.create_task(http.console.observer.run_observer()))
             if self.security.peers is not None and not self.security.peers.migrates:
                 standby = keep_standby_channels(broker.node_id, network, broker.metadata, broker.addresses)
-                beside.append(tasks.create_task(standby))
-            await living
-            for task in beside:
+                background.append(tasks.create_task(standby))
+            await running
+            for task in background:
                 task.cancel()
 
-    async def _open(self, broker: Broker, listener: KafkaListener, services: KafkaServices) -> None:
+    async def _open_kafka_listener(self, broker: Broker, listener: KafkaListener, services: KafkaServices) -> None:
         """Open a Kafka listener once the node is unfenced. Kafka clients regard topics missing from metadata as
         deleted.
         """
         await broker.lease.unfenced.wait()
         if self._access is not None:
             await self._access.ready.wait()
-        await listener.run_listener(self._machine.answering(listener, dispatcher(services, listener.unsent)))
+        await listener.run_listener(self._platform.answering(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
         await broker.lease.unfenced.wait()
@@ -284,8 +291,10 @@ class Node:
         await broker.joiner.enrolled.wait()
         if self._access is not None:
             await self._access.ready.wait()
-        for opened in [each.opened for each in node_listeners.kafka] + [each.opened for each in node_listeners.http]:
-            await opened.wait()
+        for kafka in node_listeners.kafka:
+            await kafka.opened.wait()
+        for http in node_listeners.http:
+            await http.opened.wait()
         broker.readiness.opened()
         for listener in node_listeners.grpc:
             await listener.serving(True)
@@ -294,9 +303,9 @@ class Node:
         if broker.image.acls and not broker.authorizer.enabled:
             # A new data directory does not show how its predecessor ran, and a restore may have brought the ACLs.
             log.warning("the cluster has ACLs, but this node does not enforce them", hint="set authorizer.class.name")
-        await self._tell_health(broker, node_listeners, loop_delays)
+        await self._report_health(broker, node_listeners, loop_delays)
 
-    async def _tell_health(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
+    async def _report_health(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
         """Report the state of /readyz through gRPC's health service, at most half a session timeout late.
 
         The delay of the timer shows how busy the event loop is.
@@ -308,7 +317,7 @@ class Node:
             await asyncio.sleep(pause_s)
             loop_delays.add(max(time.perf_counter_ns() - due_ns, 0))
             reason = broker.readiness.reason
-            if served is not (not reason) and not self._stop_asked.is_set():
+            if served is not (not reason) and not self._stop_requested.is_set():
                 served = not reason
                 for listener in node_listeners.grpc:
                     await listener.serving(served)
@@ -317,14 +326,14 @@ class Node:
                 else:
                     log.warning("not serving", reason=reason)
 
-    async def _stop_when_asked(self, broker: Broker, life: Lifecycle, node_listeners: NodeListeners) -> None:
+    async def _stop_on_request(self, broker: Broker, lifecycle: Lifecycle, node_listeners: NodeListeners) -> None:
         """Move the leaderships while the listeners are still open, so that clients learn the new leaders."""
-        await self._stop_asked.wait()
+        await self._stop_requested.wait()
         broker.readiness.stopping()
         if self._access is not None:
             # A topic can no longer be written when this was its last node.
             await self._access.audit.flush_briefly()
-        life.stop()
+        lifecycle.stop()
         for listener in node_listeners.grpc:
             await listener.stopping()
 
@@ -381,7 +390,7 @@ def grpc_services(
 
 
 def kafka_services(broker: Broker, environment: BrokerEnvironment, endpoints: dict[str, Endpoint]) -> KafkaServices:
-    """Collect what the Kafka listeners of a broker need. endpoints: its advertised listeners."""
+    """Collect what the Kafka listeners of a broker need, given its advertised `endpoints`."""
     return KafkaServices(
         lease=broker.lease,
         produce=broker.produce,
@@ -429,7 +438,7 @@ def _log_settings(config: NodeConfig) -> None:
         log.warning("setting ignored", reason=warning)
 
 
-def _completed(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
+def _complete_config(config: NodeConfig, endpoints: dict[str, Endpoint]) -> NodeConfig:
     """Complete the settings with what follows from the voters. Without any, the node itself is the only voter."""
     if addresses := open_to_network(endpoints[name] for name in insecure_listeners(config)):
         log.warning("reachable from the network without authentication or without encryption", addresses=addresses)

@@ -38,7 +38,7 @@ class NodeAccess:
     """Gives each listener its `Authenticator`, and runs the background work of security."""
 
     def __init__(self, broker: Broker, security: NodeSecurity) -> None:
-        """Raises ConfigurationError."""
+        """Open the audit log and give each listener its authenticator. Raises ConfigurationError."""
         self._broker = broker
         self._security = security
         config = broker.config
@@ -82,35 +82,35 @@ class NodeAccess:
         broker = self._broker
         broker.environment.counters.audit = self.audit.counters
         broker.metadata.on_change.add(self._metadata_changed)
-        broker.admin.on_change.add(self._changed)
+        broker.admin.on_change.add(self._audit_change)
         broker.delete_records.on_audit_event.add(self.audit.record_event)
         broker.transaction_admin.on_audit_event.add(self.audit.record_event)
         broker.object_storage.on_audit_event.add(self.audit.record_event)
         broker.markers.on_audit_event.add(self.audit.record_event)
         broker.groups.audit.on_audit_event.add(self.audit.record_event)
         if isinstance(broker.authorizer, StandardAuthorizer):
-            broker.authorizer.on_denial.add(self._denied)
+            broker.authorizer.on_denial.add(self._audit_denial)
         for tls in self._security.certificates:
-            tls.on_renewal.add(self._certificates_read)
-            self._certificates_read(tls.name, "")
+            tls.on_renewal.add(self._audit_certificates)
+            self._audit_certificates(tls.name, "")
 
     async def run_access(self) -> None:
         """Run until cancelled. Raises ConfigurationError if the first administrator's settings are invalid."""
         work: list[Coroutine[Any, Any, None]] = [self._open_logins(), self._write_audit_log()]
-        work += [each.run_key_refresh() for each in self._tokens.values()]
-        has_sasl = any(each.protocol.uses_sasl for each in self._security.listeners.values())
+        work += [verifier.run_key_refresh() for verifier in self._tokens.values()]
+        has_sasl = any(listener.protocol.uses_sasl for listener in self._security.listeners.values())
         if self._folder is not None and (has_sasl or self._broker.authorizer.enabled):
             work.append(RecoveryServer(self._folder, self._broker.admin, self.audit).serve_recovery())
         async with asyncio.TaskGroup() as tasks:
-            for each in work:
-                tasks.create_task(each)
+            for coroutine in work:
+                tasks.create_task(coroutine)
 
     async def _open_logins(self) -> None:
         broker = self._broker
         await broker.lease.unfenced.wait()
         if self._has_first_admin:
             await create_first_admin(broker.config, broker.admin)
-        mechanisms = {name for each in self._security.listeners.values() for name in each.sasl.mechanisms}
+        mechanisms = {name for listener in self._security.listeners.values() for name in listener.sasl.mechanisms}
         if mechanisms and OAUTHBEARER not in mechanisms and not broker.image.scram_credentials:
             log.info("the cluster has no users yet: nobody can log in; see docs/guides/authentication.md")
         self._logins.users.mark_loaded()
@@ -133,11 +133,11 @@ class NodeAccess:
         if new.scram_credentials is not old.scram_credentials:
             self._logins.sessions.keep_users(new.scram_credentials)
 
-    def _changed(self, caller: Caller, request: ControllerRequest, reply: Reply | None) -> None:
+    def _audit_change(self, caller: Caller, request: ControllerRequest, reply: Reply | None) -> None:
         for event in change_events(caller, request, reply):
             self.audit.record_event(event)
 
-    def _denied(self, denial: Denial) -> None:
+    def _audit_denial(self, denial: Denial) -> None:
         question, decision = denial.question, denial.decision
         self.audit.record_event(
             AuditEvent.of_caller(
@@ -150,8 +150,8 @@ class NodeAccess:
             )
         )
 
-    def _certificates_read(self, listener: str, failure: str) -> None:
-        """failure: why the files were refused; empty if the listener uses them now."""
+    def _audit_certificates(self, listener: str, failure: str) -> None:
+        """Record that a listener uses new certificates, or with a `failure` that it has refused them."""
         if failure:
             self.audit.record_event(AuditEvent(AuditKind.CERTIFICATES_REFUSED, listener=listener, detail=failure))
             return

@@ -51,8 +51,8 @@ class NodeConsole:
     def open_console(self, broker: Broker) -> None:
         """Create the parts that answer other nodes, once the data directory is open."""
         self._broker = broker
-        http = [self._security[name] for name, each in listeners(self._config).items() if each.is_http]
-        if self._config.console_enable and any(each.protocol.uses_sasl for each in http):
+        http = [self._security[name] for name, endpoint in listeners(self._config).items() if endpoint.is_http]
+        if self._config.console_enable and any(security.protocol.uses_sasl for security in http):
             from ottla.cluster.console.site.shared_sessions import SharedSessions
 
             self._sessions = SharedSessions(broker.rpc, broker.metadata, broker.clock)
@@ -84,7 +84,7 @@ class NodeConsole:
             return await pages.answer_page(request, None)
         uses_tls = self._security[request.listener].protocol.uses_tls
         nodes = console_nodes(self._broker.image, request.listener, uses_tls=uses_tls)
-        return await pages.answer_page(request, [each.url for each in nodes])
+        return await pages.answer_page(request, [node.url for node in nodes])
 
     async def _import_in_thread(self, module: str) -> None:
         """Import a module that would block the event loop for too long."""

@@ -13,16 +13,16 @@ class NodeEvents:
     """Attaches the parts to a broker before it runs."""
 
     def __init__(self, broker: Broker, process: LabProcess | None, audit: AuditLog | None) -> None:
-        """process: None if the node is part of another program. audit: None without security settings."""
+        """Attach the parts. A node within another program has no `process`, and one without security no `audit`."""
         sources = EventSources(
-            broker.clock,
-            broker.driver,
-            broker.links,
-            broker.controller,
-            broker.metadata,
-            broker.follower,
-            broker.replicas,
-            broker.produce,
+            clock=broker.clock,
+            driver=broker.driver,
+            links=broker.links,
+            controller=broker.controller,
+            metadata=broker.metadata,
+            follower=broker.follower,
+            replicas=broker.replicas,
+            produce=broker.produce,
         )
         network = broker.environment.network
         links = network.links if isinstance(network, LabNetwork) else None

@@ -44,9 +44,9 @@ class NodeSecurity:
             name: self._listener(config, endpoint) for name, endpoint in listeners(config).items() if name != PEER
         }
         self.peers = self._peers(config)
-        found = [*(each.tls for each in self.listeners.values()), self.peers]
-        self.certificates: list[ListenerTls] = [each for each in found if each is not None]
-        self._reload_asked = asyncio.Event()
+        candidates = [*(listener.tls for listener in self.listeners.values()), self.peers]
+        self.certificates: list[ListenerTls] = [tls for tls in candidates if tls is not None]
+        self._reload_requested = asyncio.Event()
         self._sources: SettingsSources | None = None
         requires_login = any(listener.requires_login for listener in self.listeners.values())
         self.access_controls = access_controls(config, requires_login=requires_login)
@@ -73,7 +73,7 @@ class NodeSecurity:
     @property
     def tls_counters(self) -> dict[str, TlsCounters]:
         """The counters of the listeners with certificates, by name."""
-        return {each.name: each.counters for each in self.certificates}
+        return {tls.name: tls.counters for tls in self.certificates}
 
     def _listener(self, config: NodeConfig, endpoint: Endpoint) -> ListenerSecurity:
         protocol = self._protocols[endpoint.name]
@@ -109,15 +109,15 @@ class NodeSecurity:
     def reload_soon(self, sources: SettingsSources) -> None:
         """Read the settings again, and apply their `ssl.*` keys and the files that these name."""
         self._sources = sources
-        self._reload_asked.set()
+        self._reload_requested.set()
 
     async def run_renewals(self) -> None:
         """Apply changed certificates until cancelled. Without TLS this returns at once."""
         while self.certificates:
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_FILES_S):
-                    await self._reload_asked.wait()
-            self._reload_asked.clear()
+                    await self._reload_requested.wait()
+            self._reload_requested.clear()
             config = await self._new_config()
             for tls in self.certificates:
                 await tls.renew_certificates(config and listener_config(config, tls.name, self._protocols[tls.name]))

@@ -35,7 +35,7 @@ COMMIT = "commit"
 
 
 class NodeSurvey:
-    """Collects the facts of a node at most once a second. connections: the current number for each listener."""
+    """Collects the facts of a node at most once a second. `connections` returns the number of each listener's."""
 
     def __init__(
         self, broker: Broker, disk: Disk, counters: NodeCounters, connections: Callable[[], Mapping[str, int]]
@@ -45,11 +45,11 @@ class NodeSurvey:
         self._counters = counters
         self._connections = connections
         self._snapshots = RecentResult(self, FRESH_S)
-        self._remembered_s = -RECENT_S
-        self._before: dict[str, Durations] = {}
-        self._remembered: dict[str, Durations] = {}
-        self._grown = (0.0, 0)
-        self._busy = (time.perf_counter(), time.thread_time())
+        self._window_start_s = -RECENT_S
+        self._previous_window: dict[str, Durations] = {}
+        self._current_window: dict[str, Durations] = {}
+        self._last_quorum_sample = (0.0, 0)
+        self._last_cpu_sample = (time.perf_counter(), time.thread_time())
 
     @property
     def serves(self) -> bool:
@@ -65,42 +65,42 @@ class NodeSurvey:
         broker, now_s = self._broker, asyncio.get_running_loop().time()
         partitions = list(broker.replicas.partitions.values())
         self._counters.traffic.retain_topics(broker.image.topics_by_name)
-        replicas = [_replica(each) async for each in in_slices(partitions)]
+        replicas = [_replica(partition) async for partition in in_slices(partitions)]
         # Copies, because a histogram that is written in several steps must be consistent.
         counted = self._counters.requests.durations
-        requests = {name: each.copy() for name, each in counted.items()}
+        requests = {name: durations.copy() for name, durations in counted.items()}
         recent = self._recent({**requests, COMMIT: self._counters.commits}, now_s)
         stray_logs = await broker.replicas.stray_logs.all()
         quorum = self._quorum(recent.pop(COMMIT), now_s)
         return NodeSnapshot(
-            broker.node_id,
-            broker.image,
-            not broker.readiness.reason,
-            replicas,
-            await _count(replicas),
-            broker.controller.active,
-            self._controller_id(),
-            await count_cluster(broker.image, broker.follower.min_insync_replicas),
-            quorum,
-            dict(self._counters.traffic.topics),
-            self._counters.traffic.total(),
-            self._counters.isr_changes,
-            requests,
-            recent,
-            self._counters.loop_delays.copy(),
-            self._idle(),
-            self._connections(),
-            await asyncio.to_thread(process_facts),
-            self._disk.free_bytes(),
-            self._disk.total_bytes(),
-            broker.clock.off_ms.get(broker.node_id, 0) / 1000,
-            (len(stray_logs), sum(each.size_bytes for each in stray_logs)),
-            list(self._counters.tls.items()),
-            self._counters.audit,
-            self._counters.consumers.expired,
-            self._counters.consumers.hot_keys,
-            await self._transactions(),
-            await self._backup(),
+            node_id=broker.node_id,
+            image=broker.image,
+            ready=not broker.readiness.reason,
+            replicas=replicas,
+            counts=await _count(replicas),
+            is_controller=broker.controller.active,
+            controller_id=self._controller_id(),
+            cluster=await count_cluster(broker.image, broker.follower.min_insync_replicas),
+            quorum=quorum,
+            topics=dict(self._counters.traffic.topics),
+            total=self._counters.traffic.total(),
+            isr_changes=self._counters.isr_changes,
+            requests=requests,
+            recent=recent,
+            loop_delays=self._counters.loop_delays.copy(),
+            idle=self._idle(),
+            connections=self._connections(),
+            process=await asyncio.to_thread(process_facts),
+            disk_free_bytes=self._disk.free_bytes(),
+            disk_total_bytes=self._disk.total_bytes(),
+            clock_off_s=broker.clock.off_ms.get(broker.node_id, 0) / 1000,
+            stray_logs=(len(stray_logs), sum(stray.size_bytes for stray in stray_logs)),
+            tls=list(self._counters.tls.items()),
+            audit=self._counters.audit,
+            expired_records=self._counters.consumers.expired,
+            hot_keys=self._counters.consumers.hot_keys,
+            transactions=await self._transactions(),
+            backup=await self._backup(),
             degradations=broker.lease.health.degradations if broker.lease.holds else (),
             repair=RepairFacts(
                 broker.repairs.count_damaged_replicas(),
@@ -114,13 +114,13 @@ class NodeSurvey:
         storage = self._broker.object_storage
         status, age = await storage.status(), storage.restore_point_age()
         return BackupFacts(
-            age.age_ms,
-            age.interval_ms,
-            status.remote_bytes,
-            status.source_bytes,
-            storage.failed_requests,
-            len(status.losses),
-            storage.unexpected_errors.count,
+            age_ms=age.age_ms,
+            interval_ms=age.interval_ms,
+            remote_bytes=status.remote_bytes,
+            source_bytes=status.source_bytes,
+            failed_requests=storage.failed_requests,
+            losses=len(status.losses),
+            unexpected_errors=storage.unexpected_errors.count,
         )
 
     async def _transactions(self) -> TransactionCounts:
@@ -138,58 +138,67 @@ class NodeSurvey:
             late += oldest is not None and oldest.last_append_ms < late_ms
         oldest_s = max(ages_ms, default=0) / 1000
         return TransactionCounts(
-            len(ages_ms), oldest_s, late, counters.commits, counters.aborts, counters.timeouts, counters.refusals
+            open=len(ages_ms),
+            oldest_s=oldest_s,
+            late_partitions=late,
+            commits=counters.commits,
+            aborts=counters.aborts,
+            timeouts=counters.timeouts,
+            refusals=counters.refusals,
         )
 
     def _controller_id(self) -> int:
         """Return the active controller, or -1 without a lease: a disconnected node may still know only the old one."""
-        found = self._broker.driver.node.leader_id
-        return found if found is not None and self._broker.lease.holds else -1
+        leader_id = self._broker.driver.node.leader_id
+        return leader_id if leader_id is not None and self._broker.lease.holds else -1
 
     def _quorum(self, commits: Durations, now_s: float) -> QuorumFacts:
         broker, status = self._broker, self._broker.driver.status()
-        (then_s, then_index), self._grown = self._grown, (now_s, status.last_index)
+        (then_s, then_index), self._last_quorum_sample = self._last_quorum_sample, (now_s, status.last_index)
         records_s = (status.last_index - then_index) / (now_s - then_s) if then_index else 0.0
         return QuorumFacts(status, broker.links.sent_bytes, broker.links.received_bytes, commits, max(records_s, 0.0))
 
     def _recent(self, requests: Mapping[str, Durations], now_s: float) -> dict[str, Durations]:
-        if now_s - self._remembered_s >= RECENT_S:
-            self._before, self._remembered = (self._remembered, {name: each.copy() for name, each in requests.items()})
-            self._remembered_s = now_s
-        nothing = Durations()
-        return {name: each.since(self._before.get(name, nothing)) for name, each in requests.items()}
+        if now_s - self._window_start_s >= RECENT_S:
+            self._previous_window, self._current_window = (
+                self._current_window,
+                {name: durations.copy() for name, durations in requests.items()},
+            )
+            self._window_start_s = now_s
+        empty = Durations()
+        return {name: durations.since(self._previous_window.get(name, empty)) for name, durations in requests.items()}
 
     def _idle(self) -> float:
         """Return the idle share of the event loop's thread since the last call."""
-        (then_s, used_s), self._busy = self._busy, (time.perf_counter(), time.thread_time())
-        passed_s = max(self._busy[0] - then_s, 1e-9)
-        return min(max(1 - (self._busy[1] - used_s) / passed_s, 0.0), 1.0)
+        (then_s, used_s), self._last_cpu_sample = self._last_cpu_sample, (time.perf_counter(), time.thread_time())
+        passed_s = max(self._last_cpu_sample[0] - then_s, 1e-9)
+        return min(max(1 - (self._last_cpu_sample[1] - used_s) / passed_s, 0.0), 1.0)
 
 
 def _replica(partition: Partition) -> ReplicaFacts:
     state = partition.role if isinstance(partition.role, LeaderState) else None
     return ReplicaFacts(
-        partition.topic,
-        partition.identity.partition,
-        state is not None,
-        partition.offline is not None,
-        partition.log.size_bytes,
-        partition.start_offset,
-        partition.log.log_end_offset,
-        0 if state is None else len(state.replicas),
-        0 if state is None else len(state.isr),
-        0 if state is None else state.effective_min_isr,
-        max(partition.high_watermark - partition.last_stable_offset, 0),
+        topic=partition.topic,
+        partition=partition.identity.partition,
+        leads=state is not None,
+        offline=partition.offline is not None,
+        size_bytes=partition.log.size_bytes,
+        log_start=partition.start_offset,
+        log_end=partition.log.log_end_offset,
+        replicas=0 if state is None else len(state.replicas),
+        in_sync=0 if state is None else len(state.isr),
+        min_in_sync=0 if state is None else state.effective_min_isr,
+        last_stable_offset_lag=max(partition.high_watermark - partition.last_stable_offset, 0),
     )
 
 
 async def _count(replicas: Sequence[ReplicaFacts]) -> ReplicaCounts:
-    led = behind = under = least = offline = 0
-    async for each in in_slices(replicas):
-        offline += each.offline
-        if each.leads:
+    led = behind = under_min = at_min = offline = 0
+    async for replica in in_slices(replicas):
+        offline += replica.offline
+        if replica.leads:
             led += 1
-            behind += each.in_sync < each.replicas
-            under += each.in_sync < each.min_in_sync
-            least += each.in_sync == each.min_in_sync
-    return ReplicaCounts(led, behind, under, least, offline)
+            behind += replica.in_sync < replica.replicas
+            under_min += replica.in_sync < replica.min_in_sync
+            at_min += replica.in_sync == replica.min_in_sync
+    return ReplicaCounts(led, behind, under_min, at_min, offline)

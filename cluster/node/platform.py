@@ -82,9 +82,9 @@ class HostMember(Protocol):
 def raise_open_files_limit() -> None:
     """Let this process open as many files as the system allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = min(hard, MACOS_OPEN_MAX) if sys.platform == "darwin" else hard
-    if soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
+    limit = min(hard, MACOS_OPEN_MAX) if sys.platform == "darwin" else hard
+    if soft < limit:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
 
 
 class HostPlatform:

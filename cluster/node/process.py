@@ -49,8 +49,8 @@ def load_modules(*, to_fork: bool = False) -> None:
 def run_node(config: Path | None, assignments: Sequence[str], platform: "SupervisedPlatform | None" = None) -> NoReturn:
     """Run a node until it is stopped, then end this process.
 
-    config: the node's file. assignments: KEY=VALUE, which override the file and the environment. platform: replaces
-    this host in chaos tests. Raises ConfigurationError, or OSError when the settings cannot be read.
+    The `assignments`, each KEY=VALUE, override the file `config` and the environment. Chaos tests replace this host
+    with a `platform`. Raises ConfigurationError, or OSError when the settings cannot be read.
     """
     from ottla.cluster.settings.node_config import SettingsSources
 
@@ -64,7 +64,7 @@ def run_configured_node(
     platform: "SupervisedPlatform | None" = None,
     host: "HostMember | None" = None,
 ) -> NoReturn:
-    """Like `run_node`, with settings that are already loaded. host: given if the node has a parent."""
+    """Like `run_node`, with settings that are already loaded. `host` is given if the node has a parent."""
     from ottla.cluster.event_loop.garbage import collect_often, keep_pauses_short
     from ottla.cluster.event_loop.heap import return_free_pages, return_long_blocks
     from ottla.cluster.logging.setup import configure

@@ -37,14 +37,16 @@ async def create_first_admin(config: NodeConfig, admin: AdminService) -> None:
     if admin.image.decoy_key:
         return
     changes = await run_in_cpu_thread(lambda: password_changes(config.first_admin_name, _password(config)))
-    told = ""
+    logged_reason = ""
     while not admin.image.decoy_key:
         try:
             await raise_level_for_security(admin)
             reply = await admin.change(THIS_BROKER, AlterUserScramCredentials(changes=changes, only_first=True), None)
         except OttlaError as error:
-            if str(error) != told:
-                log.warning("not ready: the first administrator cannot be created yet", reason=(told := str(error)))
+            if str(error) != logged_reason:
+                log.warning(
+                    "not ready: the first administrator cannot be created yet", reason=(logged_reason := str(error))
+                )
             await asyncio.sleep(RETRY_S)
             continue
         assert isinstance(reply, ScramCredentialsAltered), reply

@@ -98,7 +98,7 @@ class RecoveryServer:
 
     async def _recover(self, request: RecoveryRequest) -> RecoveryResult:
         if isinstance(request, ResetPassword):
-            users = ", ".join(sorted({f"User:{each.user}" for each in request.changes}))
+            users = ", ".join(sorted({f"User:{scram_change.user}" for scram_change in request.changes}))
             operation, resource, change = "reset password", users, partial(self._reset_password, request)
         else:
             operation, resource = "restore access", request.principal
@@ -118,7 +118,7 @@ class RecoveryServer:
     async def _reset_password(self, request: ResetPassword) -> RecoveryResult:
         reply = await self._admin.change(OPERATOR, AlterUserScramCredentials(changes=request.changes), CHANGE_S)
         assert isinstance(reply, ScramCredentialsAltered), reply
-        return RecoveryResult(error="; ".join(each.refusal.message for each in reply.users if each.refusal))
+        return RecoveryResult(error="; ".join(user.refusal.message for user in reply.users if user.refusal))
 
     async def _restore_access(self, principal: str) -> RecoveryResult:
         """Create the new ACL first: that also brings this node's image up to date."""

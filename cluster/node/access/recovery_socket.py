@@ -43,11 +43,12 @@ RecoveryRequest = ResetPassword | RestoreAccess
 
 
 class RecoveryResult(msgspec.Struct, frozen=True):
-    """The ACLs that the node has created and deleted, as text. error: empty unless the request has failed."""
+    """The ACLs that the node has created and deleted, as text."""
 
     created: tuple[str, ...] = ()
     deleted: tuple[str, ...] = ()
     error: str = ""
+    """Why the request has failed; empty if it has not."""
 
 
 @contextmanager

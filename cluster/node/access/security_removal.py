@@ -14,7 +14,7 @@ _NAMES = {"logins": "logins", "authorizer": "an authorizer"}
 
 
 def access_controls(config: NodeConfig, *, requires_login: bool) -> tuple[str, ...]:
-    """Return the means by which a node restricts its clients. requires_login: whether any client listener does."""
+    """Return the means by which a node restricts its clients, given whether any client listener requires a login."""
     is_used = {"logins": requires_login, "authorizer": bool(config.authorizer_class_name)}
     return tuple(control for control in _NAMES if is_used[control])
 
