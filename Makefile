@@ -24,7 +24,7 @@ CLIENTS = __main__ app bench certificates cli client common.child_process common
 # Generated code refuses a grpcio or protobuf that is older than its generator, so `make proto` uses the oldest one.
 LOWEST_GRPCIO = $(shell sed -n 's/^ *"grpcio>=\(.*\)",$$/\1/p' pyproject.toml)
 
-.PHONY: help setup demo day chaos simulate test fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
+.PHONY: help setup demo day chaos simulate test coverage fuzz mutants lock lowest check proto wire docs site screenshots bench bench-against compare clean
 help:            ## list the targets
 	@awk -F ':[^#]*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
@@ -55,6 +55,15 @@ simulate: setup  ## simulated nodes under random faults; SEEDS=... for how many,
 
 test: setup      ## the fast tests: 5 minutes on two cores; .ci/run and .ci/nightly run more
 	OTTLA_TEST_SCALE=0.1 $(TEST) --level test --ignore=tests/tidy $(MORE) tests
+
+coverage: setup  ## the branches of kraft, storage and replication that no fast test reaches; writes build/coverage/html
+	@$(INSTALL) --group coverage
+	@$(BIN)/coverage erase
+	OTTLA_TEST_SCALE=0.1 $(BIN)/coverage run -m pytest -q -n $(JOBS) --dist worksteal --level test $(MORE) \
+		tests/cluster tests/kraft tests/paper tests/simulation tests/storage
+	@$(BIN)/coverage combine --quiet
+	@$(BIN)/coverage report
+	@$(BIN)/coverage html --directory build/coverage/html
 
 fuzz: setup      ## random input for the Kafka and gRPC listeners; COUNT=... for how many inputs each
 	@$(INSTALL) --group fuzz

@@ -13,7 +13,7 @@ HEAD = """\
 """
 # The installers are locked, too.
 TOOLS = ("pip", "setuptools")
-GROUPS = ("dev", "fuzz", "site")
+GROUPS = ("coverage", "dev", "fuzz", "site")
 
 
 def main() -> None:
