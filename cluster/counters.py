@@ -102,7 +102,7 @@ class RequestDurations:
     def __init__(self) -> None:
         self.durations: dict[str, Durations] = {}
 
-    def took(self, name: str, duration_ns: int) -> None:
+    def record_duration(self, name: str, duration_ns: int) -> None:
         """Record one answered request. The name comes from a fixed list, never from a client."""
         durations = self.durations.get(name)
         if durations is None:

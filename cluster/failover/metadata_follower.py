@@ -71,7 +71,7 @@ class MetadataFollower:
         self._now_ms = clock.now_ms
         self._image = EMPTY_IMAGE
         self._newest = EMPTY_IMAGE
-        self.begun = False
+        self.is_following = False
         self._missing: dict[TopicIdPartition, _Missing] = {}
         # Replicas whose data has not been deleted yet.
         self._leaving: dict[TopicIdPartition, _Leaving] = {}
@@ -84,18 +84,18 @@ class MetadataFollower:
 
     def start_following(self) -> None:
         """Apply the newest image and all later ones, now that this broker is registered."""
-        self.begun = True
+        self.is_following = True
         self._apply_image(self._newest)
 
     def metadata_changed(self, _old: MetadataImage, image: MetadataImage) -> None:
         """Apply a newer image. On return, no local replica has a role from an older one."""
         self._newest = image
-        if self.begun:
+        if self.is_following:
             self._apply_image(image)
 
     def lease_began(self) -> None:
         """Run `on_roles` again, to restart what ended with the last lease."""
-        if self.begun:
+        if self.is_following:
             self.on_roles.run(self._image)
 
     @contextmanager

@@ -132,7 +132,7 @@ class Node:
                 advertised=endpoints[PEER].address,
                 control_port=control_port(config),
             )
-            peer_network = self._platform.wired(network)
+            peer_network = self._platform.wrap_network(network)
             if config.lab_enable and config.console_enable:
                 peer_network = LabNetwork(peer_network, config.node_id)
             environment = BrokerEnvironment(
@@ -282,7 +282,7 @@ class Node:
         await broker.lease.unfenced.wait()
         if self._access is not None:
             await self._access.ready.wait()
-        await listener.run_listener(self._platform.answering(listener, dispatcher(services, listener.unsent)))
+        await listener.run_listener(self._platform.wrap_responder(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
         await broker.lease.unfenced.wait()

@@ -42,11 +42,11 @@ class Platform(Protocol):
         """Return the disk with the data directory. Raises DataDirectoryError."""
         ...
 
-    def wired(self, network: PeerNetwork) -> PeerNetwork:
+    def wrap_network(self, network: PeerNetwork) -> PeerNetwork:
         """Return the network to the other nodes, with any fault injection in between."""
         ...
 
-    def answering(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+    def wrap_responder(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Return the responder for a Kafka listener: the node itself, or a wrapper around it."""
         ...
 
@@ -114,10 +114,10 @@ class HostPlatform:
             )
         return RealDisk(root)
 
-    def wired(self, network: PeerNetwork) -> PeerNetwork:
+    def wrap_network(self, network: PeerNetwork) -> PeerNetwork:
         """Return the network unchanged."""
         return network
 
-    def answering(self, _listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+    def wrap_responder(self, _listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Return the node itself."""
         return node

@@ -260,7 +260,7 @@ class Repairs:
         # Logs fail only at the start. After a loss of metadata, the leader may lack their records.
         while self._replicas.has_unreadable_logs:
             await asyncio.sleep(REPLACE_RETRY_S)
-            if self._follower.begun and not self._follower.is_metadata_lost:
+            if self._follower.is_following and not self._follower.is_metadata_lost:
                 for identity, error in self.unreadable_logs().items():
                     self._replicas.copy_again(identity, error)
 

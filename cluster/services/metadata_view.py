@@ -64,7 +64,7 @@ class MetadataView:
         """Return the newest image. Raises NotCaughtUpError if this node has just started: it would report existing
         topics as unknown.
         """
-        if not self._follower.begun:
+        if not self._follower.is_following:
             raise NotCaughtUpError(
                 f"node {self._node_id} has just started and does not know the cluster yet; use another one or try again"
             )

@@ -46,10 +46,10 @@ class EmbeddedPlatform:
         raise_open_files_limit()
         return self.disk or HostPlatform().mount(log_dir)
 
-    def wired(self, network: PeerNetwork) -> PeerNetwork:
+    def wrap_network(self, network: PeerNetwork) -> PeerNetwork:
         """Wrap the network, so that faults can be injected."""
         return LinkedNetwork(network, self._node_id, self._links)
 
-    def answering(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+    def wrap_responder(self, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Wrap the responses of a listener, so that they can be intercepted."""
-        return self._interceptions.answering(self._node_id, listener, node)
+        return self._interceptions.wrap_responder(self._node_id, listener, node)

@@ -27,7 +27,7 @@ class Interceptions:
         self._active: list[Interception] = []
         self._listeners: dict[int, tuple[KafkaListener, RequestResponder]] = {}
 
-    def answering(self, node_id: int, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
+    def wrap_responder(self, node_id: int, listener: KafkaListener, node: RequestResponder) -> RequestResponder:
         """Return the responder that a starting node's listener should use, and remember the listener."""
         self._listeners[node_id] = (listener, node)
         return self._intercepted(node)

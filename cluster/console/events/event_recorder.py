@@ -118,7 +118,7 @@ class EventRecorder:
         is_controller = self._sources.controller.active
         own = old.brokers.get(self._node_id)
         # A node that has just started, or is fenced, may apply entries long after they were committed.
-        if not is_controller and (not self._sources.follower.begun or own is None or own.fenced):
+        if not is_controller and (not self._sources.follower.is_following or own is None or own.fenced):
             return
         now_ms = self._clock.wall_ms()
         finder = MetadataEvents(old, self._node_id, now_ms)

@@ -138,7 +138,7 @@ class GrpcProduce:
 
     async def respond(self, results: Sequence[Produced], began_ns: int) -> pb.ProduceResponse:
         """Return the results as a message. began_ns: when the request arrived, from `perf_counter_ns`."""
-        self._requests.took("Produce", perf_counter_ns() - began_ns)
+        self._requests.record_duration("Produce", perf_counter_ns() - began_ns)
         return pb.ProduceResponse(partitions=await map_in_pieces(results, self._produced))
 
     def _produced(self, result: Produced) -> pb.PartitionProduced:

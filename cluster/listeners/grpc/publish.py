@@ -131,7 +131,7 @@ class GrpcPublish:
         from `perf_counter_ns`.
         """
         response = publish_response(publishes, offsets)
-        self._requests.took("Publish", perf_counter_ns() - began_ns)
+        self._requests.record_duration("Publish", perf_counter_ns() - began_ns)
         return response
 
 

@@ -283,7 +283,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def record_duration(self, api_key: int, duration_ns: int) -> None:
         """Record the duration of a request."""
-        self.listener.requests.took(NAMES[api_key], duration_ns)
+        self.listener.requests.record_duration(NAMES[api_key], duration_ns)
 
     def answered(self) -> None:
         """Send available responses. Those that become available together are sent with one system call, because the

@@ -43,7 +43,7 @@ class ImpairedPlatform(HostPlatform):
     def mount(self, log_dir: str) -> MountedDisk:
         return cast("MountedDisk", ImpairedDisk(super().mount(log_dir), self._node, self._impairments))
 
-    def wired(self, network: PeerNetwork) -> PeerNetwork:
+    def wrap_network(self, network: PeerNetwork) -> PeerNetwork:
         return LinkedNetwork(network, self._node, self._impairments)
 
     async def supervise(self, serving: asyncio.Event) -> None:

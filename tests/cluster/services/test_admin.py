@@ -37,12 +37,12 @@ class Controller:
 
 def test_a_starting_node_does_not_report_topics_as_missing() -> None:
     """I9: "no such topic" from an empty image makes clients give up."""
-    follower = SimpleNamespace(begun=False)
+    follower = SimpleNamespace(is_following=False)
     admin = AdminService(1, None, MetadataCache(), {}, follower, None, authorizer=AllowAll())  # type: ignore[arg-type]
     with pytest.raises(NotCaughtUpError) as raised:
         admin.current_image()
     assert raised.value.retriable
-    follower.begun = True
+    follower.is_following = True
     assert admin.current_image() is EMPTY_IMAGE
 
 
@@ -56,7 +56,7 @@ def test_config_resources_are_listed_by_name_and_unnamed_ones_are_rejected() -> 
             ConfigResource(ResourceType.GROUP, "a"): {SESSION: "50001"},
         }
     )
-    begun: Any = SimpleNamespace(begun=True)
+    begun: Any = SimpleNamespace(is_following=True)
     nothing: Any = None
     admin = AdminService(1, nothing, MetadataCache(image), {}, begun, nothing, authorizer=AllowAll())
     assert [admin.config_resources(kind) for kind in kinds] == [["a", "b"], ["m"], []]

@@ -48,7 +48,7 @@ def produce_to_new_topic(caller: Caller = THIS_BROKER) -> tuple[Produced, float]
         await cluster.found()
         await until(lambda: cluster.node(1).serves, 10, "a broker")
         (broker,) = cluster.brokers()
-        await until(lambda: broker.follower.begun, 10, "a broker that applies the metadata")
+        await until(lambda: broker.follower.is_following, 10, "a broker that applies the metadata")
         topic = NewTopic(name="new", partitions=1, replication_factor=1)
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(broker.admin.change(THIS_BROKER, CreateTopics(topics=(topic,)), 60))

@@ -13,7 +13,7 @@ def test_a_node_answers_normally_outside_an_interception() -> None:
     )
     listener: Any = SimpleNamespace()
     interceptions = Interceptions()
-    listener.dispatcher = interceptions.answering(1, listener, node)
+    listener.dispatcher = interceptions.wrap_responder(1, listener, node)
     assert listener.dispatcher is node
     first, second = Interception("Fetch", Reply()), Interception("Fetch", Reply())
     interceptions.activate(first)
