@@ -119,7 +119,7 @@ class PartitionReader:
 
     def assign(self, wanted: Sequence[TopicPartition], start: Start) -> None:
         """Fetch these partitions, and no others. New ones start at `start`."""
-        for gone in set(self.positions) - set(wanted):
+        for gone in sorted(set(self.positions) - set(wanted)):
             self._unsubscribe(gone, self.positions.pop(gone))
             self.uncommitted.note_unassigned(gone)
         for where in wanted:

@@ -2,6 +2,7 @@
 
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -136,3 +137,17 @@ def test_a_paused_partition_keeps_its_records_unless_another_one_needs_the_buffe
     reader.resume(paused)
     assert reader.arrived.is_set()
     assert [record.offset for record in reader.take_records(99)] == ([] if shares_buffer else [0, 1, 2])
+
+
+def test_partitions_are_unsubscribed_in_an_order_that_does_not_depend_on_hashes() -> None:
+    """Otherwise a seed of the simulator has another trace in each process."""
+    nothing: Any = None
+    reader = PartitionReader(
+        ClusterView("127.0.0.1:1"), nothing, reset="error", max_buffer_bytes=1, rng=random.Random(1), committed=nothing
+    )
+    partitions, link = [TopicPartition("t", number) for number in range(20)], Mock()
+    reader.assign(partitions, 0)
+    for position in reader.positions.values():
+        position.link = link
+    reader.assign([], 0)
+    assert [call.args for call in link.unsubscribe.call_args_list] == partitions
