@@ -22,6 +22,7 @@ from ottla.records.batch import iter_headers
 from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage import checkpoint
 from ottla.storage.disk import Disk, DiskFile, shortage
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import REPLACE_DIRECTORY, LogDamagedError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import METADATA_FOLDER
@@ -153,7 +154,7 @@ class RaftStore:
         log, entries = self._log, list[Entry]()
         offset = log.local_start_offset
         while offset < log.log_end_offset:
-            data = log.read(offset, _READ_BYTES, end_offset=log.log_end_offset)
+            data = log.read(offset, _READ_BYTES, end_offset=log.log_end_offset, reads=BLOCKING)
             for position, header in iter_headers(data):
                 record = next(decode_batch(data, position))
                 value = record.value or b""

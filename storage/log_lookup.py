@@ -14,7 +14,7 @@ from ottla.records.batch import BatchHeader, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.records.record import UNREADABLE, keyed_records, unpacked
 from ottla.records.transactions import AbortedTransaction
-from ottla.storage.disk_reads import BLOCKING, DiskReads, read_in_steps
+from ottla.storage.disk_reads import DiskReads, read_in_steps
 from ottla.storage.errors import READ_ERRORS, OffsetOutOfRangeError
 from ottla.storage.log_replay import open_transactions_before
 from ottla.storage.log_state import LogState
@@ -79,7 +79,7 @@ def read(
     return _EMPTY
 
 
-def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
+def aborted_transactions(log: LogState, start: int, end: int, reads: DiskReads) -> list[AbortedTransaction]:
     """Return the aborted transactions of one read, as PartitionLog.aborted_transactions describes."""
     number = log.segment_index(end - 1)
     segment = log.segments[number]

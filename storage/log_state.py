@@ -12,6 +12,7 @@ from typing import Protocol
 from ottla.errors import OttlaError
 from ottla.records.buffer import Buffer
 from ottla.storage.disk import shortage
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError, LogOfflineError, OffsetOutOfRangeError, SegmentDamagedError
 from ottla.storage.indexes.offset_index import RELATIVE_OFFSET_MAX
 from ottla.storage.leader_epochs import LeaderEpochs
@@ -224,7 +225,7 @@ class LogState:
             or now_ms - active.created_ms >= config.segment_ms
             or last_offset - active.base_offset > RELATIVE_OFFSET_MAX
             or active.index_bytes >= config.segment_index_bytes
-            or (active.has_transactions and active.transactions().is_full)
+            or (active.has_transactions and active.transactions(reads=BLOCKING).is_full)
         )
 
     def roll(self, now_ms: int, *, gaps: bool = False) -> Segment:
@@ -260,7 +261,7 @@ class LogState:
         assert self.local_start_offset <= end < self.log_end_offset, f"{self.folder} cannot be truncated to {end}"
         assert segment.base_offset <= end, f"offset {end} is before {segment.path}"
         # These may have to be read. Nothing may fail once the new segment exists.
-        segment.transactions()
+        segment.transactions(reads=BLOCKING)
         self._begin_segment(end, self.clock_ms, resets=False)
         segment.truncate(end, newest, producers.transactions.first_offsets)
         if not self.damage.is_suspect(segment):

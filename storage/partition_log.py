@@ -15,7 +15,7 @@ from ottla.storage.append_times import AppendTimes
 from ottla.storage.compaction.compactor import CompactionResult, Compactor
 from ottla.storage.compaction.rewriting import Removable
 from ottla.storage.disk import Disk, shortage
-from ottla.storage.disk_reads import BLOCKING, DiskReads
+from ottla.storage.disk_reads import DiskReads
 from ottla.storage.errors import LogOfflineError
 from ottla.storage.leader_epochs import EpochEnd
 from ottla.storage.log_append import AppendInfo, LeaderAppend
@@ -214,7 +214,7 @@ class PartitionLog:
             offset = min(offset, state.damage.incomplete_from)
         return max(offset, self.local_start_offset)
 
-    def aborted_transactions(self, start: int, end: int, reads: DiskReads = BLOCKING) -> list[AbortedTransaction]:
+    def aborted_transactions(self, start: int, end: int, reads: DiskReads) -> list[AbortedTransaction]:
         """Return the aborted transactions that overlap the offsets [start, end) of one `read`, by first offset.
 
         One that has neither a record nor its marker in the segment is left out.
@@ -254,7 +254,7 @@ class PartitionLog:
         return self._state.segments[-1].last_append_ms >= wall_ms
 
     def read(
-        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads = BLOCKING
+        self, offset: int, max_bytes: int, *, end_offset: int, min_one_batch: bool = True, reads: DiskReads
     ) -> memoryview:
         """Read whole batches from the one that contains `offset`, none that ends past `end_offset`; may be empty.
 

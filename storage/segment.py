@@ -165,7 +165,7 @@ class Segment:
             self._transactions, self.has_transactions = TransactionIndex(), True
         self._transactions.add(header, marker)
 
-    def transactions(self, reads: DiskReads = BLOCKING) -> TransactionIndex:
+    def transactions(self, reads: DiskReads) -> TransactionIndex:
         """Return the transaction index. Raises LogDamagedError, OSError.
 
         Once it was released, each call reads its file, so that memory does not grow with the length of the log.
@@ -177,7 +177,7 @@ class Segment:
             if saved := reads.from_thread(self, "txnindex", load):
                 return saved
             rebuilt = reads.from_thread(self, "transactions", partial(self._rebuilt, self.span()))
-            self._transactions, self.has_side_files = rebuilt.transactions(), False
+            self._transactions, self.has_side_files = rebuilt.transactions(reads=BLOCKING), False
         return self._transactions
 
     @property
@@ -269,7 +269,7 @@ class Segment:
             if offset < end:
                 raise SegmentDamagedError(f"{self.path} is damaged at the offsets {first} to {end - 1}: {reason}")
 
-    def locate(self, offset: int, reads: DiskReads = BLOCKING) -> tuple[int, int]:
+    def locate(self, offset: int, reads: DiskReads) -> tuple[int, int]:
         """Return (base offset, position) of the batch or the damaged range that contains `offset` or is the first after
         it, or the segment's end.
 
@@ -319,7 +319,7 @@ class Segment:
 
     def batches(self, offset: int, read: ReadAt | None = None) -> Iterator[IntactBatch | DamagedRange]:
         """Yield the batches and the known damage from `offset` on. Raises LogDamagedError for other damage, OSError."""
-        offset, position = self.locate(offset)
+        offset, position = self.locate(offset, reads=BLOCKING)
         end = DamagedRange(self.end_offset, self.end_offset, self.size, self.size, "")
         for damaged in (*self.damage, end):
             if damaged.start_offset >= offset:
@@ -386,7 +386,7 @@ class Segment:
     def take_over(self, twin: "Segment") -> None:
         """Continue with the damage that a twin's `rescan` has found, and with its indexes."""
         assert twin.end_offset == self.end_offset, (self.path, twin.end_offset, self.end_offset)
-        self._index, self._times, self._transactions = twin.index, twin.times, twin.transactions()
+        self._index, self._times, self._transactions = twin.index, twin.times, twin.transactions(reads=BLOCKING)
         self.size, self.damage, self.has_transactions = twin.size, twin.damage, twin.has_transactions
         self.max_timestamp, self.max_timestamp_offset = twin.max_timestamp, twin.max_timestamp_offset
         self._cursors.clear()
@@ -398,7 +398,7 @@ class Segment:
         `newest` is the result of `newest_before`, and `open_transactions` are the log's at the new end. Raises
         LogDamagedError, OSError.
         """
-        transactions = self.transactions()
+        transactions = self.transactions(reads=BLOCKING)
         self.end_offset, self.size = self.truncation_point(offset)
         if self.has_transactions:
             self.has_side_files = False
@@ -437,7 +437,7 @@ class Segment:
             return
         if self.max_timestamp >= 0:
             self.times.append(self.max_timestamp, self.max_timestamp_offset)
-        transactions = self.transactions() if self.has_transactions else None
+        transactions = self.transactions(reads=BLOCKING) if self.has_transactions else None
         indexes = SavedIndexes(self.size, self.end_offset, self.last_append_ms, self.index, self.times, transactions)
         await index_files.save(self.disk, self.stem, indexes)
 

@@ -12,7 +12,7 @@ from typing import NamedTuple
 from ottla.errors import ErrorCode, OttlaError
 from ottla.records import stream
 from ottla.storage.disk import shortage
-from ottla.storage.disk_reads import DiskReads, read_without_blocking
+from ottla.storage.disk_reads import BLOCKING, DiskReads, read_without_blocking
 from ottla.storage.errors import DiskFullError, LogChangedError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import STRAY_SUFFIX, TRUNCATED_SUFFIX, LogDirectory, LogIdentity, LogKey
@@ -143,7 +143,7 @@ class StrayLogs:
         """Return the size of the batches from `offset` on. Raises DiskFullError, LogDamagedError, LogOfflineError."""
         try:
             size_bytes = sum(
-                segment.size - segment.locate(max(offset, segment.base_offset))[1]
+                segment.size - segment.locate(max(offset, segment.base_offset), reads=BLOCKING)[1]
                 for segment in log.segments
                 if segment.end_offset > offset
             )

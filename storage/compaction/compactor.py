@@ -20,6 +20,7 @@ from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compactin
 from ottla.storage.compaction.latest_offsets import LatestOffsets
 from ottla.storage.compaction.rewriting import Removable, Rules
 from ottla.storage.compaction.segment_work import Copying, SegmentSource, note_keys, unchanged_bytes
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import READ_ERRORS, SegmentDamagedError
 from ottla.storage.log_lookup import aborted_transactions
 from ottla.storage.log_maintenance import LogMaintenance
@@ -161,7 +162,7 @@ class _Run:
                 await asyncio.sleep(0)
                 if segment not in self._log.segments or not self._is_valid():
                     raise _Interrupted
-                index = segment.transactions()
+                index = segment.transactions(reads=BLOCKING)
                 begun = begun.difference(index.first_markers).union(index.open_transactions)
 
     async def _rewrite_groups(self, latest: LatestOffsets, *, only_merge: bool = False) -> None:
@@ -218,7 +219,9 @@ class _Run:
     def _opened(self, segment: Segment) -> Iterator[SegmentSource]:
         if not self._is_valid():
             raise _Interrupted
-        aborted = AbortedBatches(aborted_transactions(self._log, segment.base_offset, segment.end_offset))
+        aborted = AbortedBatches(
+            aborted_transactions(self._log, segment.base_offset, segment.end_offset, reads=BLOCKING)
+        )
         try:
             file = self._log.files.open_again(segment)
         except FileNotFoundError as error:

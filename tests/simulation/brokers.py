@@ -18,6 +18,7 @@ from ottla.kraft.metadata.requests import CreateTopics, NewTopic
 from ottla.lab.sim_channels import SimChannels
 from ottla.lab.sim_cluster import SimCluster, until
 from ottla.records.stream import decode_batches
+from ottla.storage.disk_reads import BLOCKING
 from tests.integration.load import Load
 from tests.support.callers import ANYBODY
 
@@ -178,7 +179,7 @@ def _whole_log(cluster: SimCluster, partition: int) -> dict[int, str]:
         log, values = replica.log, dict[int, str]()
         offset = log.local_start_offset
         while offset < log.log_end_offset:
-            data = log.read(offset, 1 << 20, end_offset=log.log_end_offset)
+            data = log.read(offset, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING)
             values |= {record.offset: (record.value or b"").decode() for record in decode_batches(data)}
             offset = max(values) + 1
         logs.append(values)

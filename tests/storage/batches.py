@@ -7,6 +7,7 @@ from typing import Any, TypeVar
 from ottla.records.batch import iter_validated
 from ottla.records.compression import Compression
 from ottla.records.record import BatchBuilder, decode_batch
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_state import LogState
 from ottla.storage.partition_log import PartitionLog
 
@@ -65,7 +66,7 @@ def batches_of(log: PartitionLog, *, max_bytes: int = 1 << 20) -> list[tuple[int
     found: list[tuple[int, int, bytes]] = []
     offset = log.local_start_offset
     while offset < log.log_end_offset:
-        data = log.read(offset, max_bytes, end_offset=log.log_end_offset)
+        data = log.read(offset, max_bytes, end_offset=log.log_end_offset, reads=BLOCKING)
         if not data:
             break
         for position, header in iter_validated(data):

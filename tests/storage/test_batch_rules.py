@@ -13,6 +13,7 @@ from ottla.records.compression import Compression
 from ottla.records.errors import InvalidRecordError
 from ottla.records.record import decode_batch
 from ottla.storage.batch_rules import BATCHES_MAX, DECODED_RECORDS_MAX
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import InvalidTimestampError, TransactionalBatchError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
@@ -108,7 +109,7 @@ def test_the_leader_corrects_the_maximum_timestamp(wrong: bytes) -> None:
     """redpanda #25200: lookups by time missed the records of clients that leave it at -1."""
     log = log_with()
     log.append_as_leader(wrong, 0, NOW_MS)
-    stored = log.read(0, 1, end_offset=2)
+    stored = log.read(0, 1, end_offset=2, reads=BLOCKING)
     assert parse_header(stored).max_timestamp == NOW_MS + 1
     assert [record.timestamp_ms for record in decode_batch(stored)] == [NOW_MS, NOW_MS + 1]
     found = run(log.offset_for_timestamp(NOW_MS + 1, end_offset=2))
@@ -145,13 +146,13 @@ def test_clients_cannot_set_the_log_append_time() -> None:
     with pytest.raises(InvalidTimestampError):
         log.append_as_leader(with_attributes(0x08), 0, NOW_MS)
     log.append_as_leader(edited(GOOD, MAX_AT, ">q", -1), 0, NOW_MS + 7)
-    assert parse_header(log.read(0, 1, end_offset=2)).max_timestamp == NOW_MS + 7
+    assert parse_header(log.read(0, 1, end_offset=2, reads=BLOCKING)).max_timestamp == NOW_MS + 7
 
 
 def test_clients_cannot_set_the_delete_horizon() -> None:
     log = log_with(cleanup_policy="compact")
     log.append_as_leader(with_attributes(0x40), 0, NOW_MS)
-    assert not parse_header(log.read(0, 1, end_offset=1)).has_delete_horizon
+    assert not parse_header(log.read(0, 1, end_offset=1, reads=BLOCKING)).has_delete_horizon
 
 
 def test_rejected_batches_do_not_change_the_log() -> None:

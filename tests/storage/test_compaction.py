@@ -21,6 +21,7 @@ from ottla.records.record import Record, decode_batch
 from ottla.storage.compaction import latest_offsets, segment_work
 from ottla.storage.compaction.choice import DirtyFacts, grouped, worth_compacting
 from ottla.storage.compaction.compactor import CompactionResult
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.real_disk import RealDisk
@@ -109,7 +110,7 @@ def test_compaction_keeps_the_latest_value_of_each_key(writes: list) -> None:  #
         for record in records_of(log):
             assert offsets[record.offset] == (record.key, record.value)
         for offset in range(log.log_end_offset):
-            data = log.read(offset, 1, end_offset=log.log_end_offset)
+            data = log.read(offset, 1, end_offset=log.log_end_offset, reads=BLOCKING)
             for _, header in iter_validated(data):
                 assert header.last_offset >= offset
 

@@ -6,6 +6,7 @@ import pytest
 
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import iter_headers
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.partition_log import PartitionLog
 from tests.storage.batches import NOW_MS, batch
@@ -41,7 +42,7 @@ async def overwrite(log: PartitionLog, number: int) -> None:
 @pytest.mark.parametrize("is_read", [False, True])
 async def test_a_segment_of_another_log_is_damage(restarts: bool, is_read: bool) -> None:
     intact, log = await plain_log(), await plain_log()
-    log.read(5, 1, end_offset=14)
+    log.read(5, 1, end_offset=14, reads=BLOCKING)
     await overwrite(log, 1)
     log = restart(log) if restarts else log
     if is_read:
@@ -66,7 +67,7 @@ async def test_an_active_segment_of_another_log_is_a_lost_end() -> None:
 async def test_an_offset_that_moves_within_a_gap_is_noticed_without_the_index(restarts: bool) -> None:
     intact, log = await compacted_log(), await compacted_log()
     segment = log.segments[0]
-    position, header = list(iter_headers(log.read(0, 1000, end_offset=99)))[1]
+    position, header = list(iter_headers(log.read(0, 1000, end_offset=99, reads=BLOCKING)))[1]
     assert header.base_offset == 5
     disk_of(log).flip_bit(segment.path, position + 7, 0)
     await log.disk.remove(f"{segment.stem}.index")

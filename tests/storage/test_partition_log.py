@@ -12,6 +12,7 @@ from ottla.records.compression import Compression
 from ottla.records.errors import CorruptBatchError, InvalidRecordError
 from ottla.records.record import BatchBuilder, decode_batch
 from ottla.storage import log_checkpoint
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import (
     BatchTooLargeError,
     DiskFullError,
@@ -51,29 +52,29 @@ def test_offsets_are_assigned_once_and_in_order(log: PartitionLog) -> None:
     assert (first.base_offset, first.end_offset) == (0, 3)
     assert (second.base_offset, second.end_offset) == (3, 4)
     assert values_of(log) == [b"a", b"b", b"c", b"d"]
-    assert {h.partition_leader_epoch for _, h in iter_headers(log.read(0, 9999, end_offset=4))} == {4}
+    assert {h.partition_leader_epoch for _, h in iter_headers(log.read(0, 9999, end_offset=4, reads=BLOCKING))} == {4}
 
 
 def test_a_read_ends_before_a_batch_that_exceeds_the_end_offset(log: PartitionLog) -> None:
     log.append_as_leader(batch(b"a", b"b") + batch(b"c", b"d"), 0, NOW_MS)
-    data = log.read(0, 10_000, end_offset=3)
+    data = log.read(0, 10_000, end_offset=3, reads=BLOCKING)
     assert [h.base_offset for _, h in iter_headers(data)] == [0]
-    assert len(log.read(0, 10_000, end_offset=1)) == 0
-    assert len(log.read(2, 10_000, end_offset=2)) == 0
+    assert len(log.read(0, 10_000, end_offset=1, reads=BLOCKING)) == 0
+    assert len(log.read(2, 10_000, end_offset=2, reads=BLOCKING)) == 0
 
 
 def test_a_read_begins_with_the_batch_that_contains_the_offset(log: PartitionLog) -> None:
     fill(log, 20)
     for offset in range(40):
-        header = parse_header(log.read(offset, 1, end_offset=40))
+        header = parse_header(log.read(offset, 1, end_offset=40, reads=BLOCKING))
         assert header.base_offset == offset // 2 * 2
 
 
 def test_the_first_batch_may_exceed_max_bytes_unless_that_is_disabled(log: PartitionLog) -> None:
     log.append_as_leader(batch(b"x" * 300), 0, NOW_MS)
-    assert len(log.read(0, 1, end_offset=1)) > 300
-    assert len(log.read(0, 1, end_offset=1, min_one_batch=False)) == 0
-    assert len(log.read(0, 10_000, end_offset=1, min_one_batch=False)) > 300
+    assert len(log.read(0, 1, end_offset=1, reads=BLOCKING)) > 300
+    assert len(log.read(0, 1, end_offset=1, min_one_batch=False, reads=BLOCKING)) == 0
+    assert len(log.read(0, 10_000, end_offset=1, min_one_batch=False, reads=BLOCKING)) > 300
 
 
 def test_offsets_outside_the_log_are_rejected(log: PartitionLog) -> None:
@@ -81,7 +82,7 @@ def test_offsets_outside_the_log_are_rejected(log: PartitionLog) -> None:
     log.advance_local_start(1)
     for offset in (-1, 0, 5):
         with pytest.raises(OffsetOutOfRangeError, match=f"offset {offset} is outside 1 to 4"):
-            log.read(offset, 100, end_offset=4)
+            log.read(offset, 100, end_offset=4, reads=BLOCKING)
     with pytest.raises(OffsetOutOfRangeError):
         log.advance_local_start(5)
 
@@ -134,7 +135,7 @@ def test_a_follower_has_the_same_bytes_as_its_leader(disk: SimDisk, log: Partiti
     fill(log, 10, epoch=3)
     follower = PartitionLog.create(disk, "t-1", LogConfig(segment_bytes=300))
     while follower.log_end_offset < log.log_end_offset:
-        data = log.read(follower.log_end_offset, 250, end_offset=log.log_end_offset)
+        data = log.read(follower.log_end_offset, 250, end_offset=log.log_end_offset, reads=BLOCKING)
         follower.append_as_follower(data)
     assert batches_of(follower) == batches_of(log)
     assert state_of(follower).epochs.entries() == state_of(log).epochs.entries() == [(1, 0), (3, 20)]
@@ -144,7 +145,7 @@ def test_a_follower_of_a_compacted_log_keeps_the_gaps(disk: SimDisk, log: Partit
     log.append_as_follower(batch(b"a", base_offset=3, leader_epoch=0))
     log.append_as_follower(batch(b"b", base_offset=10, leader_epoch=0))
     assert [base for base, _, _ in batches_of(log)] == [3, 10]
-    assert parse_header(log.read(5, 1, end_offset=11)).base_offset == 10
+    assert parse_header(log.read(5, 1, end_offset=11, reads=BLOCKING)).base_offset == 10
     run(flush(log))
     disk.crash()
     again = PartitionLog.open(disk, "t-0", log.config, clean=False, now_ms=NOW_MS)
@@ -207,7 +208,7 @@ def test_log_append_time_sets_the_timestamp_and_returns_it(disk: SimDisk) -> Non
     log = PartitionLog.create(disk, "t-0", config)
     info = log.append_as_leader(batch(b"v", timestamp_ms=5), 0, NOW_MS)
     assert info.append_time_ms == NOW_MS
-    (record,) = decode_batch(log.read(0, 1000, end_offset=1))
+    (record,) = decode_batch(log.read(0, 1000, end_offset=1, reads=BLOCKING))
     assert record.timestamp_ms == NOW_MS
 
 
@@ -324,7 +325,7 @@ def test_a_log_that_starts_within_a_batch_is_the_same_after_a_crash() -> None:
     disk = SimDisk(random.Random(1))
     log = PartitionLog.create(disk, "t-0", LogConfig())
     log.truncate_fully_and_start_at(4, leader.producers_before(4))
-    log.append_as_follower(leader.read(4, 1, end_offset=6))
+    log.append_as_follower(leader.read(4, 1, end_offset=6, reads=BLOCKING))
     assert log.checkpoint_is_due(NOW_MS)
     run(log.checkpoint())
     assert not log.checkpoint_is_due(NOW_MS)
@@ -359,7 +360,7 @@ def test_lookups_by_time_skip_unreadable_batches(log: PartitionLog, shape: str) 
     for data in (batch(b"a"), wrong, batch(b"b", timestamp_ms=NOW_MS + 500), wrong, wrong):
         log.append_as_leader(data, 0, NOW_MS)
     end = log.log_end_offset
-    readable = [header.base_offset for _, header in iter_headers(log.read(0, 9999, end_offset=end))]
+    readable = [header.base_offset for _, header in iter_headers(log.read(0, 9999, end_offset=end, reads=BLOCKING))]
     found = run(log.offset_for_timestamp(NOW_MS + 100, end_offset=end))
     assert found is not None
     assert (found.offset, found.timestamp_ms) == (readable[2], NOW_MS + 500)

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import parse_header
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_replay import replay
 from ottla.storage.partition_log import PartitionLog
@@ -108,7 +109,7 @@ class LogMachine(RuleBasedStateMachine):
 
     def note(self, base: int) -> None:
         """Add the appended batch to the model, as the log returns it."""
-        data = bytes(self.log.read(base, 1, end_offset=self.log.log_end_offset))
+        data = bytes(self.log.read(base, 1, end_offset=self.log.log_end_offset, reads=BLOCKING))
         self.changed((*self.model, (base, self.epoch, data)), parse_header(data).next_offset)
 
     @rule()
@@ -191,7 +192,7 @@ class LogMachine(RuleBasedStateMachine):
         copy = PartitionLog.create(SimDisk(self.rng), FOLDER, self.config)
         copy.truncate_fully_and_start_at(start, self.log.producers_before(start))
         while copy.log_end_offset < self.end:
-            data = self.log.read(copy.log_end_offset, 1, end_offset=self.end)
+            data = self.log.read(copy.log_end_offset, 1, end_offset=self.end, reads=BLOCKING)
             copy.append_as_follower(data, times)
             assert copy.local_start_offset == start
         assert batches_of(copy) == batches_of(self.log)

@@ -10,6 +10,7 @@ from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state
@@ -221,7 +222,7 @@ def test_a_follower_has_the_same_producer_state_as_its_leader() -> None:
     follower = PartitionLog.create(disk, "t-1", LogConfig())
     for sequence in range(7):
         leader.append_as_leader(batch(b"x", producer_id=9, producer_epoch=0, base_sequence=sequence), 1, NOW_MS)
-    follower.append_as_follower(leader.read(0, 1 << 20, end_offset=7), AppendTimes(NOW_MS, NOW_MS))
+    follower.append_as_follower(leader.read(0, 1 << 20, end_offset=7, reads=BLOCKING), AppendTimes(NOW_MS, NOW_MS))
     assert state_of(follower).producers.view() == state_of(leader).producers.view()
     again = batch(b"x", producer_id=9, producer_epoch=0, base_sequence=5)
     assert follower.append_as_leader(again, 2, NOW_MS).duplicate

@@ -13,6 +13,7 @@ from ottla.lab.loop import simulate
 from ottla.records.batch import HEADER_BYTES, iter_headers
 from ottla.records.buffer import Buffer
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, UnusableCopyError
 from ottla.storage.indexes import index_files
 from ottla.storage.indexes.offset_index import OffsetIndex
@@ -58,7 +59,7 @@ async def transactional_log(seed: int) -> PartitionLog:
 @pytest.mark.parametrize("restarts", [False, True])
 async def test_every_bit_outside_the_crc_is_checked(is_compacted: bool, restarts: bool) -> None:
     intact = await (compacted_log() if is_compacted else plain_log())
-    ((position, header),) = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1:2]
+    ((position, header),) = list(iter_headers(intact.read(0, 1000, end_offset=99, reads=BLOCKING)))[1:2]
     for bit in (*range(40, 64), *range(80, 96), *range(112, 130), 8 * HEADER_BYTES):
         log = await (compacted_log() if is_compacted else plain_log())
         disk_of(log).flip_bit(log.segments[0].path, position + bit // 8, bit % 8)
@@ -89,7 +90,7 @@ def test_a_segment_of_the_first_release_gets_checks_of_order_and_then_a_complete
         assert saved.offsets.knows_gaps
 
         log = await with_old_index()
-        second = list(iter_headers(intact.read(0, 1000, end_offset=99)))[1][0]
+        second = list(iter_headers(intact.read(0, 1000, end_offset=99, reads=BLOCKING)))[1][0]
         # Offset 5 becomes 13, which only the next batch contradicts.
         disk_of(log).flip_bit(log.segments[0].path, second + 7, 3)
         assert 5 in unreadable_offsets(log, intact)
@@ -303,7 +304,7 @@ def test_compaction_waits_for_a_repair_and_then_removes_what_it_brought_back() -
     async def run() -> None:
         uncompacted, log = await filled(), await filled()
         await log.compact(high_watermark=12, now_ms=NOW_MS)
-        second = list(iter_headers(log.read(0, 1000, end_offset=12)))[1][0]
+        second = list(iter_headers(log.read(0, 1000, end_offset=12, reads=BLOCKING)))[1][0]
         disk_of(log).flip_bit(log.segments[0].path, second + 7, 5)
         assert await scrub(log) == [range(1, 3)]
         later_ms = NOW_MS + 2 * log.config.delete_retention_ms

@@ -11,6 +11,7 @@ from ottla.lab.disk import SimDisk
 from ottla.records.batch import BatchHeader
 from ottla.records.errors import InvalidRecordError
 from ottla.storage.append_times import AppendTimes
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
 from ottla.storage.producers import producer_state, request_ids
@@ -126,7 +127,7 @@ def test_the_next_leader_recognizes_requests_but_another_topic_does_not() -> Non
     sent = batch(b"x", producer_id=id_of("one"), base_sequence=0)
     leader.append_as_leader(batch(b"before"), 1, NOW_MS)
     leader.append_as_leader(sent, 1, NOW_MS)
-    follower.append_as_follower(leader.read(0, 1 << 20, end_offset=2), AppendTimes(NOW_MS, NOW_MS))
+    follower.append_as_follower(leader.read(0, 1 << 20, end_offset=2, reads=BLOCKING), AppendTimes(NOW_MS, NOW_MS))
     again = follower.append_as_leader(sent, 2, NOW_MS)
     assert (again.duplicate, again.base_offset) == (True, 1)
     assert not other.append_as_leader(sent, 1, NOW_MS).duplicate

@@ -7,6 +7,7 @@ import pytest
 
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_maintenance import expired_segments
 from ottla.storage.partition_log import PartitionLog
@@ -191,7 +192,7 @@ def test_corrected_append_times_are_saved_for_all_segments() -> None:
         run(log.checkpoint())
     log.correct_times(NOW_MS, NOW_MS, 5000)
     run(log.checkpoint())
-    assert len(log.read(0, 1, end_offset=3))
+    assert len(log.read(0, 1, end_offset=3, reads=BLOCKING))
     assert [each.last_append_ms for each in state_of(log).segments] == [NOW_MS + 5000] * 3
     disk.kill()
     log = PartitionLog.open(disk, "t-0", config, clean=False, now_ms=NOW_MS + 9000)

@@ -11,6 +11,7 @@ import pytest
 from ottla.errors import OttlaError
 from ottla.lab.disk import SimDisk
 from ottla.records.batch import HEADER_BYTES
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import DiskFullError, LogDamagedError, LogOfflineError, UnreadableFileError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_directory import CLEAN_FILE, LogDirectory, LogIdentity
@@ -276,7 +277,7 @@ def test_s3_damaged_bytes_are_not_served() -> None:
             batches_of(log)
         for offset in range(log.log_end_offset):
             try:
-                data = bytes(log.read(offset, 1, end_offset=4))
+                data = bytes(log.read(offset, 1, end_offset=4, reads=BLOCKING))
                 assert data in [raw for _, _, raw in truth]
             except LogDamagedError:
                 pass

@@ -11,6 +11,7 @@ from ottla.records.batch import iter_headers
 from ottla.records.errors import InvalidRecordError
 from ottla.records.stream import end_offset
 from ottla.records.transactions import ProducerIdAndEpoch
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.indexes import transaction_index
 from ottla.storage.log_append import TransactionalAppend
 from ottla.storage.log_config import LogConfig
@@ -163,10 +164,10 @@ def test_each_read_lists_the_aborted_transactions_of_its_batches_with_their_firs
             if records and action >= 0.75:
                 aborted.append(((producer_id, records[0], marker_offset), {*records, marker_offset}))
     for start in range(log.log_end_offset):
-        stop = end_offset(log.read(start, rng.choice((1, 1000)), end_offset=log.log_end_offset))
+        stop = end_offset(log.read(start, rng.choice((1, 1000)), end_offset=log.log_end_offset, reads=BLOCKING))
         needed = {entry for entry, batches in aborted if not batches.isdisjoint(range(start, stop))}
         overlapping = {entry for entry, _ in aborted if entry[1] < stop and start <= entry[2]}
-        assert needed <= set(log.aborted_transactions(start, stop)) <= overlapping
+        assert needed <= set(log.aborted_transactions(start, stop, reads=BLOCKING)) <= overlapping
 
 
 def test_an_abort_marker_is_listed_even_if_the_start_of_its_transaction_is_unknown() -> None:
@@ -174,7 +175,9 @@ def test_an_abort_marker_is_listed_even_if_the_start_of_its_transaction_is_unkno
     write(log, 1)
     marker_offset = end(log, 1, commit=False)
     log.segments[-1].snapshot = None
-    assert log.aborted_transactions(marker_offset, marker_offset + 1) == [(1, marker_offset, marker_offset)]
+    assert log.aborted_transactions(marker_offset, marker_offset + 1, reads=BLOCKING) == [
+        (1, marker_offset, marker_offset)
+    ]
 
 
 def test_a_transaction_is_unstable_until_its_marker_is_below_the_high_watermark() -> None:

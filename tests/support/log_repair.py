@@ -7,6 +7,7 @@ import msgspec
 
 from ottla.lab.disk import SimDisk
 from ottla.records.buffer import Buffer
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 from ottla.storage.log_config import LogConfig
 from ottla.storage.log_repair import Copies
@@ -84,7 +85,7 @@ def unreadable_offsets(log: PartitionLog, intact: PartitionLog) -> list[int]:
     failed, batches = [], batches_of(intact)
     for offset in range(log.log_end_offset):
         try:
-            data = bytes(log.read(offset, 1000, end_offset=log.log_end_offset))
+            data = bytes(log.read(offset, 1000, end_offset=log.log_end_offset, reads=BLOCKING))
         except LogDamagedError:
             failed.append(offset)
         else:

@@ -3,6 +3,7 @@
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches, end_offset
 from ottla.records.transactions import AbortedBatches, Marker, ProducerIdAndEpoch
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.log_append import MarkerAppend, TransactionalAppend
 from ottla.storage.log_config import LogConfig
 from ottla.storage.partition_log import PartitionLog
@@ -34,7 +35,7 @@ def end(log: PartitionLog, producer_id: int, *, commit: bool, decision: int | No
 def reads(log: PartitionLog, end: int, max_bytes: int = 1 << 20) -> list[tuple[int, memoryview]]:
     offset, parts = log.local_start_offset, []
     while offset < end:
-        parts.append((offset, log.read(offset, max_bytes, end_offset=end)))
+        parts.append((offset, log.read(offset, max_bytes, end_offset=end, reads=BLOCKING)))
         if not len(parts[-1][1]):
             return parts[:-1]
         offset = end_offset(parts[-1][1])
@@ -44,7 +45,7 @@ def reads(log: PartitionLog, end: int, max_bytes: int = 1 << 20) -> list[tuple[i
 def read_committed(log: PartitionLog, max_bytes: int = 1 << 20) -> dict[int, bytes | None]:
     keys: dict[int, bytes | None] = {}
     for offset, batches in reads(log, log.last_stable_offset(log.log_end_offset), max_bytes):
-        aborted = log.aborted_transactions(offset, end_offset(batches))
+        aborted = log.aborted_transactions(offset, end_offset(batches), reads=BLOCKING)
         assert aborted == sorted(aborted, key=lambda transaction: transaction.first_offset)
         remaining = AbortedBatches(aborted).removed_from(batches, 100)
         assert end_offset(remaining) == end_offset(batches)

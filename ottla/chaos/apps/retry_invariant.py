@@ -10,6 +10,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.cluster.replication.partition import Partition
 from ottla.records.stream import decode_batches, end_offset
 from ottla.retries.core.finished_offsets import FinishedOffsets, decode
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError, LogOfflineError
 
 
@@ -67,7 +68,9 @@ class RetryInvariant:
     def _read_replica(self, replica: Partition) -> None:
         log = replica.log
         offset = max(self._read_to.get(replica, 0), log.local_start_offset)
-        while offset < log.log_end_offset and (batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
+        while offset < log.log_end_offset and (
+            batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING)
+        ):
             for record in decode_batches(batches):
                 self._copied.update(numbers_in(record.headers))
             # Transaction markers have no records.

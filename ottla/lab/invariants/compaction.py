@@ -10,6 +10,7 @@ from ottla.lab.invariants.transactions import read_whole_log
 from ottla.records.batch import iter_headers
 from ottla.records.stream import decode_batches, end_offset
 from ottla.records.transactions import AbortedBatches
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 
 
@@ -48,7 +49,7 @@ def final_values(log: PartitionLog, end: int) -> dict[bytes, bytes]:
     """Return the last committed value below `end` of each key that is not deleted. Raises the errors of the log."""
     values: dict[bytes | None, bytes | None] = {}
     for start, batches in read_whole_log(log):
-        aborted = AbortedBatches(log.aborted_transactions(start, end_offset(batches)))
+        aborted = AbortedBatches(log.aborted_transactions(start, end_offset(batches), reads=BLOCKING))
         for position, header in iter_headers(batches):
             if header.base_offset < end and header not in aborted:
                 values |= {record.key: record.value for record in decode_batches(batches[position:][: header.size])}

@@ -14,6 +14,7 @@ from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
 from ottla.records.stream import end_offset
 from ottla.records.transactions import Marker
+from ottla.storage.disk_reads import BLOCKING
 
 
 class OffsetInvariant(Protocol):
@@ -81,7 +82,9 @@ class OffsetReplayInvariant:
             OffsetLoader(),
             log.local_start_offset,
         )
-        while position < committed and len(batches := log.read(position, 1 << 20, end_offset=committed)):
+        while position < committed and len(
+            batches := log.read(position, 1 << 20, end_offset=committed, reads=BLOCKING)
+        ):
             for producer_id, record in stored_records(batches):
                 if isinstance(record, Marker):
                     loader.load_marker(record)

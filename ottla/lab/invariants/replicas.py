@@ -16,6 +16,7 @@ from ottla.kraft.metadata.image import EMPTY_IMAGE
 from ottla.lab.invariants.storage import check_storage
 from ottla.lab.sim_cluster import SimCluster
 from ottla.records.batch import iter_headers, iter_validated
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.errors import LogDamagedError
 
 ALL_REPLICAS = "*"
@@ -139,7 +140,7 @@ class ReplicaInvariants:
                 offset = log.local_start_offset
                 while offset < log.log_end_offset:
                     try:
-                        batches = log.read(offset, 1 << 20, end_offset=log.log_end_offset)
+                        batches = log.read(offset, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING)
                     except OttlaError as error:
                         raise AssertionError(f"{where} is damaged at the end: {error}") from error
                     _check_checksums(where, batches)
@@ -198,7 +199,7 @@ class ReplicaInvariants:
         # Each replica compacts on its own, which rewrites batches.
         while offset < committed and not log.config.compacts:
             try:
-                batches = log.read(offset, 1 << 20, end_offset=committed)
+                batches = log.read(offset, 1 << 20, end_offset=committed, reads=BLOCKING)
             except LogDamagedError as error:
                 if broker.node_id not in self._ever_damaged:
                     raise AssertionError(f"{where}: its log is damaged without a fault: {error}") from error

@@ -6,6 +6,7 @@ from itertools import pairwise
 from ottla.cluster.node.broker import Broker
 from ottla.kraft.store import FOLDER
 from ottla.lab.disk import SimDisk
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 
 
@@ -20,9 +21,10 @@ def check_storage(node: int, log: PartitionLog, disk: SimDisk) -> None:
     # The older segments were checked while they were new.
     for segment in log.segments[-2:]:
         durable = disk.durable_size(segment.path)
-        assert durable >= segment.size or durable >= segment.locate(max(log.synced_offset, segment.base_offset))[1], (
-            f"{where}: offset {log.synced_offset} counts as synced, but only {durable} bytes of {segment.path} are"
-        )
+        assert (
+            durable >= segment.size
+            or durable >= segment.locate(max(log.synced_offset, segment.base_offset), reads=BLOCKING)[1]
+        ), f"{where}: offset {log.synced_offset} counts as synced, but only {durable} bytes of {segment.path} are"
 
 
 def check_failed_syncs(broker: Broker, disk: SimDisk) -> None:

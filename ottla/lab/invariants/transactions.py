@@ -10,6 +10,7 @@ from ottla.errors import OttlaError
 from ottla.records.batch import iter_headers
 from ottla.records.stream import decode_batches, end_offset
 from ottla.records.transactions import AbortedBatches, marker_at
+from ottla.storage.disk_reads import BLOCKING
 from ottla.storage.partition_log import PartitionLog
 
 
@@ -46,7 +47,7 @@ class TransactionInvariants:
         # By producer id: the offset of each batch without a marker so far, and whether the index calls it aborted.
         pending: dict[int, list[tuple[int, bool]]] = {}
         for start, batches in read_whole_log(log):
-            aborted = AbortedBatches(log.aborted_transactions(start, end_offset(batches)))
+            aborted = AbortedBatches(log.aborted_transactions(start, end_offset(batches), reads=BLOCKING))
             for position, header in iter_headers(batches):
                 if marker := marker_at(batches, position, header):
                     for offset, is_aborted in pending.pop(header.producer_id, ()):
@@ -65,6 +66,8 @@ class TransactionInvariants:
 def read_whole_log(log: PartitionLog) -> Iterator[tuple[int, memoryview]]:
     """Yield the first offset and the batches of each read. Raises the errors of the log."""
     offset = log.local_start_offset
-    while offset < log.log_end_offset and len(batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset)):
+    while offset < log.log_end_offset and len(
+        batches := log.read(offset, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING)
+    ):
         yield offset, batches
         offset = end_offset(batches)

@@ -17,6 +17,7 @@ from ottla.errors import ErrorCode
 from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import until
 from ottla.records.stream import batch_count
+from ottla.storage.disk_reads import BLOCKING
 from tests.cluster.replication.replicas import TOPIC_ID, Led, Pipe, append, lead, pipes, quota, replica
 from tests.storage.batches import NOW_MS, batch, state_of
 from tests.support.clocks import SetClock
@@ -255,7 +256,7 @@ async def test_a_single_append_is_sent_without_reading_the_log(monkeypatch: pyte
         monkeypatch.setattr(leader, "read", read := Mock(wraps=leader.read))
         offsets = [append(leader, b"x") for _ in range(appends)]
         [data] = decode_leader_frame(await here.receive())
-        assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1)
+        assert data.batches == leader.log.read(offsets[0], 1000, end_offset=offsets[-1] + 1, reads=BLOCKING)
         assert read.call_count == reads
     serving.cancel()
     await asyncio.wait([serving])

@@ -20,6 +20,7 @@ from ottla.lab.loop import simulate
 from ottla.lab.sim_cluster import SimCluster, SimNode, until
 from ottla.records.record import BatchBuilder
 from ottla.records.stream import decode_batches
+from ottla.storage.disk_reads import BLOCKING
 from tests.support.callers import ANYBODY
 
 LIMIT_S = 30.0
@@ -91,7 +92,9 @@ class LostMetadata:
         directory = node.broker.directory
         (log,) = (directory.logs[key] for key, named in directory.identities.items() if named.topic_name == topic)
         starts = [segment.base_offset for segment in log.segments if segment.size]
-        return _values(b"".join(log.read(start, 1 << 20, end_offset=log.log_end_offset) for start in starts))
+        return _values(
+            b"".join(log.read(start, 1 << 20, end_offset=log.log_end_offset, reads=BLOCKING) for start in starts)
+        )
 
     def append(self, leader: SimNode, topic: str, value: str) -> None:
         """Append a record on the leader, without waiting for its followers."""
