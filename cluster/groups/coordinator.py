@@ -13,12 +13,12 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
-from ottla.cluster.groups.mixed.groups import GroupTable
 from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
+from ottla.cluster.groups.table import GroupTable
 from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.common.formats import unknown_format
 from ottla.records.transactions import Marker, ProducerIdAndEpoch
@@ -121,16 +121,16 @@ class Coordinator:
 
     def expire(self, group_id: str, now: Timestamps) -> GroupStep:
         """Process a group's timeouts that are due."""
-        return self.groups.expire(group_id, now)
+        return self.groups.kind_of(group_id).expire(group_id, now)
 
     def next_deadline_ms(self, group_id: str) -> int | None:
         """Return when `expire` must be called for a group."""
-        return self.groups.next_deadline_ms(group_id)
+        return self.groups.kind_of(group_id).next_deadline_ms(group_id)
 
     def deadlines(self) -> Iterator[tuple[str, int]]:
         """Yield the next deadline of every group that has one."""
         for group_id in self.groups.names():
-            at_ms = self.groups.next_deadline_ms(group_id)
+            at_ms = self.groups.kind_of(group_id).next_deadline_ms(group_id)
             if at_ms is not None:
                 yield group_id, at_ms
 
@@ -144,8 +144,8 @@ class Coordinator:
 
     def check_commit(self, request: OffsetCommitRequest, now: Timestamps) -> None:
         """Check that the client may commit these offsets."""
-        has_positions = bool(self.offsets.of(request.group_id))
-        self.groups.check_commit(request, now, has_positions=has_positions)
+        has_offsets = bool(self.offsets.of(request.group_id))
+        self.groups.kind_of(request.group_id).check_commit(request, now, has_offsets=has_offsets)
 
     def commit(
         self,
@@ -172,7 +172,7 @@ class Coordinator:
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
         positions = self.offsets.partitions(group_id)
-        step = self.groups.delete(group_id)
+        step = self.groups.kind_of(group_id).delete(group_id)
         step.records[:0] = [tombstone(group_id, where) for where in positions]
         return step
 
@@ -180,7 +180,7 @@ class Coordinator:
         """Check that offsets of a group may be deleted. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
-        self.groups.check_delete_offsets(group_id)
+        self.groups.kind_of(group_id).check_delete_offsets(group_id)
 
     def correct_times(self, behind: Sequence[ClockLag]) -> Iterator[GroupStep]:
         """Rewrite offsets that were committed while the clock was behind.
@@ -200,21 +200,21 @@ class Coordinator:
                 continue
             records = self._expired(group_id, now)
             left = len(self.offsets.of(group_id)) - len(records)
-            if not left and self.groups.is_abandoned(group_id):
+            if not left and self.groups.kind_of(group_id).is_abandoned(group_id):
                 steps.append(self.delete_group(group_id))
             elif records:
                 steps.append(GroupStep(records=records))
         return steps
 
     def _expired(self, group_id: str, now: Timestamps) -> list[GroupRecord]:
-        reading = self.groups.reading(group_id)
-        if reading is None:
+        retention = self.groups.kind_of(group_id).offset_retention(group_id)
+        if retention is None:
             # Nothing expires while it is unknown which topics are read (KAFKA-13636).
             return []
         return self.offsets.expired(
             group_id,
             wall_ms=now.wall_ms,
             retention_ms=self._conditions.settings.offsets_retention_ms,
-            since_wall_ms=reading.idle_since_wall_ms,
-            subscribed=reading.topics,
+            since_wall_ms=retention.empty_since_wall_ms,
+            subscribed=retention.subscribed,
         )

@@ -50,7 +50,7 @@ class Join(_KafkaRequest[JoinGroupRequest], frozen=True):
         self, coordinator: Coordinator, pending_reply: PendingReply[JoinGroupResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.join(self.request, self.caller, pending_reply, now)
+        return coordinator.groups.router.join(self.request, self.caller, pending_reply, now)
 
 
 class Sync(_KafkaRequest[SyncGroupRequest], frozen=True):
@@ -60,7 +60,7 @@ class Sync(_KafkaRequest[SyncGroupRequest], frozen=True):
         self, coordinator: Coordinator, pending_reply: PendingReply[SyncGroupResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.sync(self.request, pending_reply, now)
+        return coordinator.groups.router.sync(self.request, pending_reply, now)
 
 
 class Heartbeat(_KafkaRequest[HeartbeatRequest], frozen=True):
@@ -70,7 +70,7 @@ class Heartbeat(_KafkaRequest[HeartbeatRequest], frozen=True):
         self, coordinator: Coordinator, pending_reply: PendingReply[HeartbeatResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.heartbeat(self.request, pending_reply, now)
+        return coordinator.groups.router.heartbeat(self.request, pending_reply, now)
 
 
 class ConsumerHeartbeat(_KafkaRequest[ConsumerGroupHeartbeatRequest], frozen=True):
@@ -83,7 +83,7 @@ class ConsumerHeartbeat(_KafkaRequest[ConsumerGroupHeartbeatRequest], frozen=Tru
         self, coordinator: Coordinator, pending_reply: PendingReply[ConsumerGroupHeartbeatResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.consumer_heartbeat(self.request, self.caller, self.viewer, pending_reply, now)
+        return coordinator.groups.router.consumer_heartbeat(self.request, self.caller, self.viewer, pending_reply, now)
 
 
 class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):
@@ -93,7 +93,7 @@ class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):
         self, coordinator: Coordinator, pending_reply: PendingReply[LeaveGroupResponse], now: Timestamps
     ) -> GroupStep:
         """Pass the request to the group."""
-        return coordinator.groups.leave(self.request, pending_reply, now)
+        return coordinator.groups.router.leave(self.request, pending_reply, now)
 
 
 class Commit(_KafkaRequest[OffsetCommitRequest], frozen=True):
@@ -132,16 +132,16 @@ class DeletePositions(Struct, frozen=True):
 class MemberAbsent(Struct, frozen=True):
     """A member's connection broke."""
 
-    who: Disconnection
+    disconnection: Disconnection
 
     @property
     def key(self) -> str:
         """Return the group id."""
-        return self.who.group_id
+        return self.disconnection.group_id
 
     def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:
         """Shorten the member's session."""
-        return (coordinator.groups.absent(self.who, now),)
+        return (coordinator.groups.kind_of(self.key).member_disconnected(self.disconnection, now),)
 
 
 class HostGone(Struct, frozen=True):

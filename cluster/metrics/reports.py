@@ -9,7 +9,7 @@ from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.event_loop.slices import in_slices
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.coordinators import Coordinators
-from ottla.cluster.groups.views import described, members_count, topics_subscribed
+from ottla.cluster.groups.views import described
 from ottla.cluster.metrics.scrape_times import ScrapeTimes
 from ottla.cluster.peers.network import TrafficClass
 from ottla.cluster.peers.rpc import RpcMethod
@@ -182,8 +182,9 @@ class Reporter:
             if at.metadata:
                 summaries.append(retry_summary.read(at.metadata))
         retries, state = retry_summary.total(summaries), described(coordinator, group).state
-        members = members_count(coordinator, group)
-        subscribed = sorted(topics_subscribed(coordinator, group) & self._metadata.image.topics_by_name.keys())
+        kind = coordinator.groups.kind_of(group)
+        members = kind.member_count(group)
+        subscribed = sorted(kind.subscribed_topics(group) & self._metadata.image.topics_by_name.keys())
         return GroupState(group, state, members, positions, retries.waiting, retries.is_outage, subscribed)
 
     async def _next_records(self, positions: Sequence[CommittedPosition]) -> list[NextRecord]:

@@ -23,6 +23,7 @@ from ottla.cluster.groups.errors import (
     OffsetMetadataTooLargeError,
     UnstableOffsetCommitError,
 )
+from ottla.cluster.groups.kind import CONSUMER, GroupView
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.requests import (
@@ -38,7 +39,7 @@ from ottla.cluster.groups.requests import (
 )
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.groups.views import CONSUMER, ConsumerGroupView, GroupView, consumer_described, described, listed
+from ottla.cluster.groups.views import ConsumerGroupView, consumer_described, described, listed
 from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
@@ -319,7 +320,7 @@ class GroupService:
         """
         self._authorize(caller, "OffsetFetch", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
-        coordinator.groups.check_fetch(group_id, member_id, member_epoch)
+        coordinator.groups.kind_of(group_id).check_fetch(group_id, member_id, member_epoch)
         offsets = coordinator.offsets.of(group_id)
         if require_stable and (unstable := coordinator.offsets.unstable(group_id)):
             offsets = {**offsets, **dict.fromkeys(unstable, UNSTABLE_OFFSET)}
@@ -387,7 +388,7 @@ class GroupService:
             topic = self._metadata.image.topics_by_name.get(partition.topic)
             if topic is None or partition.partition not in topic.partitions:
                 errors[partition] = _unknown_partition_error(partition)
-            elif coordinator.groups.may_read(group_id, partition.topic):
+            elif coordinator.groups.kind_of(group_id).may_read(group_id, partition.topic):
                 errors[partition] = GroupSubscribedToTopicError(
                     f"group {group_id} reads {partition.topic}: stop its members first"
                 )

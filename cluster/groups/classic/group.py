@@ -309,14 +309,14 @@ class ClassicGroup(Roster):
             return self._complete_if_all_joined(now).after(step)
         return step
 
-    def absent(self, who: Disconnection, now_ms: int) -> GroupStep:
+    def absent(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
         """Shorten a member's session because its connection broke. Static members are expected back (KIP-345)."""
-        if who.member_id in self.pending:
-            self.expect(who.member_id, now_ms + RECONNECT_MS)
-        member = self.members.get(who.member_id)
+        if disconnection.member_id in self.pending:
+            self.expect(disconnection.member_id, now_ms + RECONNECT_MS)
+        member = self.members.get(disconnection.member_id)
         if member is None or member.instance_id is not None:
             return GroupStep()
-        return member.absent(who, now_ms)
+        return member.absent(disconnection, now_ms)
 
     def expire(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
         """Remove members whose session has expired, and end join and sync phases that took too long."""

@@ -109,9 +109,9 @@ class ClassicMember(msgspec.Struct):
         self.joining = self.syncing = None
         return step
 
-    def absent(self, who: Disconnection, now_ms: int) -> GroupStep:
+    def absent(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
         """Shorten the session because the member's connection broke."""
-        until_ms = now_ms + who.max_wait_ms(self.session_timeout_ms)
+        until_ms = now_ms + disconnection.max_wait_ms(self.session_timeout_ms)
         if self.joining is None:
             until_ms = min(until_ms, self.session_deadline_ms)
         self.session_deadline_ms = until_ms

@@ -7,7 +7,7 @@ The state exists twice. Requests are decided on `current`, which includes everyt
 contains what a failover preserves. When an append fails, the current state is rebuilt from the committed one.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Protocol
 
@@ -46,6 +46,13 @@ class Successor(Protocol):
 
     def takes_over(self, group: "ConsumerGroup", now: Timestamps) -> bool:
         """Replace the group and emit the necessary records. Returns whether it did."""
+        ...
+
+    def install(self, group_id: str, step: GroupStep, restore: Callable[[], None]) -> bool:
+        """Start serving the replacement that `takes_over` has created, if any. Returns whether it did.
+
+        If the step with its records fails, the replacement is dropped and `restore` is called.
+        """
         ...
 
 
@@ -133,18 +140,18 @@ class ConsumerGroup:
         times = self._conditions.settings.consumer_times(self.group_id)
         return member.own_times or times_of(member, times)
 
-    def absent(self, who: Disconnection, now: Timestamps) -> None:
+    def absent(self, disconnection: Disconnection, now: Timestamps) -> None:
         """Shorten a member's session because its connection broke, unless it is static."""
-        member = self.current.members.get(who.member_id)
+        member = self.current.members.get(disconnection.member_id)
         if member is None or member.instance_id is not None:
             return
         times = member.own_times or self._conditions.settings.consumer_times(self.group_id)
         if member.classic is None:
             # The coordinator determines this member's heartbeat interval.
-            with_interval = who._replace(interval_ms=times.heartbeat_interval_ms)
+            with_interval = disconnection._replace(interval_ms=times.heartbeat_interval_ms)
             max_wait_ms = with_interval.max_wait_ms(times.session_timeout_ms)
         else:
-            max_wait_ms = who.max_wait_ms(member.classic.session_timeout_ms)
+            max_wait_ms = disconnection.max_wait_ms(member.classic.session_timeout_ms)
         self.sessions.absent(member.member_id, now.now_ms + max_wait_ms)
 
     def must_move(self, member: ConsumerMember, now: Timestamps) -> None:

@@ -6,11 +6,12 @@ generation, and the members must rejoin. Until they have, the stored group has n
 makes them rejoin, too.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.classic.group import ClassicGroup, ClassicGroupState
+from ottla.cluster.groups.classic.groups import ClassicGroups
 from ottla.cluster.groups.classic.member import ClassicMember
 from ottla.cluster.groups.consumer import changes
 from ottla.cluster.groups.consumer.group import ConsumerGroup
@@ -28,6 +29,7 @@ from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
 from ottla.cluster.groups.topics import TopicsSnapshot
+from ottla.errors import OttlaError
 from ottla.wire.consumer_protocol import (
     PROTOCOL_TYPE,
     ConsumerProtocolAssignment,
@@ -145,7 +147,8 @@ def refuse_waiting(group: ClassicGroup) -> GroupStep:
 class Downgrades:
     """Downgrades KIP-848 groups that only have classic members."""
 
-    def __init__(self, conditions: CoordinatorContext) -> None:
+    def __init__(self, conditions: CoordinatorContext, classic: ClassicGroups) -> None:
+        self._classic = classic
         self._conditions = conditions
         self._begun: dict[str, ClassicGroup] = {}
 
@@ -166,9 +169,22 @@ class Downgrades:
         self._begun[group.group_id] = classic
         return True
 
-    def take_classic_group(self, group_id: str) -> ClassicGroup | None:
-        """Return the classic group that was just created as a replacement, or None."""
-        return self._begun.pop(group_id, None)
+    def install(self, group_id: str, step: GroupStep, restore: Callable[[], None]) -> bool:
+        """Serve the classic group that `takes_over` has created, if any, unless the step fails."""
+        classic, groups = self._begun.pop(group_id, None), self._classic.groups
+        if classic is None:
+            return False
+        groups[group_id] = classic
+
+        def on_failure(cause: OttlaError) -> GroupStep:
+            if groups.get(group_id) is not classic:
+                return GroupStep()
+            del groups[group_id]
+            restore()
+            return classic.refuse_all(cause)
+
+        step.add_on_failure(on_failure)
+        return True
 
 
 def _downgraded(group: ConsumerGroup, topics: TopicsSnapshot, now: Timestamps) -> tuple[ClassicGroup, dict[str, bytes]]:

@@ -5,8 +5,9 @@ for classic groups.
 from collections.abc import Iterable, Iterator
 
 from ottla.cluster.groups.consumer.reconciliation import Assignment
+from ottla.cluster.groups.kind import CLASSIC, CONSUMER
 from ottla.cluster.groups.settings import ConsumerTimes
-from ottla.cluster.groups.views import CLASSIC, CONSUMER, ConsumerGroupView, ConsumerMemberView
+from ottla.cluster.groups.views import ConsumerGroupView, ConsumerMemberView
 from ottla.kraft.metadata.image import MetadataImage
 from ottla.v1 import groups_pb2 as pb
 from ottla.wire.consumer_protocol import PROTOCOL_TYPE, VERSION, ConsumerProtocolAssignment, SubscribedPartitions, write

@@ -8,10 +8,11 @@ import grpc.aio
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
 from ottla.cluster.failover.advertised_metadata import AdvertisedMetadata
+from ottla.cluster.groups.kind import CLASSIC, GroupView
 from ottla.cluster.groups.member_connections import Disconnection
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import MemberClient
-from ottla.cluster.groups.views import CLASSIC, ConsumerGroupView, GroupView
+from ottla.cluster.groups.views import ConsumerGroupView
 from ottla.cluster.listeners.grpc.caller import caller_of
 from ottla.cluster.listeners.grpc.consumer_groups import (
     described_consumer,

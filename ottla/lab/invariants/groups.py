@@ -43,7 +43,7 @@ class ClassicGroupInvariant:
     def check_generations(self, broker: Broker) -> None:
         """Compare the stable groups of a node with everything seen so far. Raises AssertionError."""
         for shard in broker.coordinators.all_shards():
-            for name, group in shard.machine.groups.classic.items():
+            for name, group in shard.machine.groups.classic.groups.items():
                 if group.state is ClassicGroupState.STABLE:
                     assignments = sorted(member.assignment for member in group.members.values())
                     # A group that was deleted starts again with the first generation, and with another leader.

@@ -50,7 +50,7 @@ class Lab:
 
     @property
     def group(self) -> ClassicGroup:
-        return self.coordinator.groups.classic[GROUP]
+        return self.coordinator.groups.classic.groups[GROUP]
 
     @property
     def state(self) -> str:
@@ -125,7 +125,9 @@ class Lab:
             protocols=tuple(JoinGroupRequestProtocol(name=name, metadata=data) for name, data in protocols),
         )
         caller = MemberClient(client, "/host", knows_member_id_required=told_first)
-        return self._ask(lambda pending_reply: self.coordinator.groups.join(request, caller, pending_reply, self.clock))
+        return self._ask(
+            lambda pending_reply: self.coordinator.groups.router.join(request, caller, pending_reply, self.clock)
+        )
 
     def sync(
         self, member_id: str, generation: int, assignments: dict[str, bytes] | None = None, instance: str | None = None
@@ -140,20 +142,22 @@ class Lab:
                 for key, value in (assignments or {}).items()
             ),
         )
-        return self._ask(lambda pending_reply: self.coordinator.groups.sync(request, pending_reply, self.clock))
+        return self._ask(lambda pending_reply: self.coordinator.groups.router.sync(request, pending_reply, self.clock))
 
     def heartbeat(self, member_id: str, generation: int, instance: str | None = None) -> int:
         request = HeartbeatRequest(
             group_id=GROUP, generation_id=generation, member_id=member_id, group_instance_id=instance
         )
-        return self._ask(lambda pending_reply: self.coordinator.groups.heartbeat(request, pending_reply, self.clock))
+        return self._ask(
+            lambda pending_reply: self.coordinator.groups.router.heartbeat(request, pending_reply, self.clock)
+        )
 
     def leave(self, *members: str, instance: str | None = None) -> int:
         identities = [MemberIdentity(member_id=each) for each in members]
         if instance is not None:
             identities.append(MemberIdentity(member_id="", group_instance_id=instance))
         request = LeaveGroupRequest(group_id=GROUP, members=tuple(identities))
-        return self._ask(lambda pending_reply: self.coordinator.groups.leave(request, pending_reply, self.clock))
+        return self._ask(lambda pending_reply: self.coordinator.groups.router.leave(request, pending_reply, self.clock))
 
     def commit(
         self, offset: int, member_id: str = "", generation: int = -1, partition: int = 0, expires_wall_ms: int = -1

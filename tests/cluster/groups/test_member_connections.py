@@ -19,7 +19,11 @@ UNKNOWN_MS = SESSION_MS // 3 + RECONNECT_MS
 
 
 def absent(lab: Lab, member_id: str, interval_ms: int | None = None) -> None:
-    lab.perform(lab.coordinator.groups.absent(Disconnection(GROUP, member_id, interval_ms), lab.clock))
+    lab.perform(
+        lab.coordinator.groups.kind_of(GROUP).member_disconnected(
+            Disconnection(GROUP, member_id, interval_ms), lab.clock
+        )
+    )
 
 
 def test_a_reconnected_member_is_unaffected_when_its_old_connection_breaks() -> None:
@@ -181,7 +185,9 @@ def test_a_member_with_the_new_protocol_is_out_when_it_does_not_come_back() -> N
     harness.join("m2", instance_id="static")
     times = harness.settings.consumer_times(G)
     for member_id in ("m1", "m2", "nobody"):
-        harness.perform(harness.coordinator.groups.absent(Disconnection(G, member_id, None), harness.clock))
+        harness.perform(
+            harness.coordinator.groups.kind_of(G).member_disconnected(Disconnection(G, member_id, None), harness.clock)
+        )
     max_wait_ms = 2 * times.heartbeat_interval_ms
     assert max_wait_ms < times.session_timeout_ms
     for pass_ms, expected in ((max_wait_ms - 1, {"m1", "m2"}), (1, {"m2"})):

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import Any
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
-from ottla.cluster.groups.views import CONSUMER
+from ottla.cluster.groups.kind import CONSUMER
 from ottla.cluster.listeners.grpc.errors import to_proto
 from ottla.cluster.security.authorization.authorizer import AuthorizationError
 from ottla.cluster.security.authorization.request_access import THE_CLUSTER, RequestAccess, Resource

@@ -2,7 +2,7 @@
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget
 from ottla.cluster.groups.errors import GroupIdNotFoundError
-from ottla.cluster.groups.views import GroupView
+from ottla.cluster.groups.kind import GroupView
 from ottla.cluster.listeners.kafka.addresses import kafka_endpoint
 from ottla.cluster.listeners.kafka.group_versions import GROUP_KEY, MANY_KEYS, TRANSACTION_KEY
 from ottla.cluster.listeners.kafka.request import Client

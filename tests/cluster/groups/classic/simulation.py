@@ -204,7 +204,7 @@ class Simulation:
         """Check the records that the leader appends, and schedule their commit."""
         assert self.node is not None
         before = [*self.node.log, *(record for each in self.node.held for record in each.records)]
-        group = self.node.coordinator.groups.classic.get(GROUP)
+        group = self.node.coordinator.groups.classic.groups.get(GROUP)
         self.watch.appended(
             step.records,
             before,
@@ -299,7 +299,7 @@ class Simulation:
         who = Disconnection(GROUP, dice.choice(self.consumers).member_id, dice.choice((None, 500)))
         if self.node is not None:
             self.seen["breaks"] += 1
-            self.node.perform(self.node.coordinator.groups.absent(who, self.node.clock))
+            self.node.perform(self.node.coordinator.groups.kind_of(GROUP).member_disconnected(who, self.node.clock))
 
     def _starter(self, consumer: Consumer) -> Callable[[], None]:
         return lambda: self.start(consumer)
@@ -325,7 +325,7 @@ class Simulation:
         nobody = Consumer(self, self.rng, "nobody", None)
         exchange = Exchange(self, nobody, "commit", request)
         nobody.die()
-        group = node.coordinator.groups.classic.get(GROUP)
+        group = node.coordinator.groups.classic.groups.get(GROUP)
         has_members = group is not None and bool(group.members)
         refused = self.seen.total()
         self._arrive(exchange)
@@ -392,7 +392,7 @@ class Simulation:
         assert not self._open, f"never answered: {[each.kind for each in self._open.values()]}"
 
     def _settled(self) -> bool:
-        group = self.node.coordinator.groups.classic.get(GROUP) if self.node is not None else None
+        group = self.node.coordinator.groups.classic.groups.get(GROUP) if self.node is not None else None
         if group is None or group.state is not ClassicGroupState.STABLE:
             return False
         running = [each for each in self.consumers if each.up]
@@ -402,7 +402,7 @@ class Simulation:
         return in_it and owned == list(range(self.partitions))
 
     def _state(self) -> str:
-        group = self.node.coordinator.groups.classic.get(GROUP) if self.node is not None else None
+        group = self.node.coordinator.groups.classic.groups.get(GROUP) if self.node is not None else None
         told = [(each.name, each.up, each.reads, each.generation) for each in self.consumers]
         return f"{group} {told}"
 

@@ -295,7 +295,7 @@ def test_the_next_coordinator_knows_the_generation_and_gives_everybody_a_session
     assert after.answers[after.sync(second, generation)].assignment == second.encode()
     assert after.committed() == 7
     after.sleep(SESSION_MS + 1)
-    assert GROUP in after.coordinator.groups.classic
+    assert GROUP in after.coordinator.groups.classic.groups
     assert after.state == ClassicGroupState.EMPTY.value
 
 

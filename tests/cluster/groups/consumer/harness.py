@@ -158,7 +158,9 @@ class Harness:
         """Send a heartbeat. Its response appears in `answers` once it is committed. Raises CoordinatorError."""
         pending_reply = self.pending_reply()
         self.perform(
-            self.coordinator.groups.consumer_heartbeat(request, caller, SeesAllTopics(), pending_reply, self.clock)
+            self.coordinator.groups.router.consumer_heartbeat(
+                request, caller, SeesAllTopics(), pending_reply, self.clock
+            )
         )
         return pending_reply
 

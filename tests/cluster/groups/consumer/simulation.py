@@ -123,7 +123,9 @@ class Simulation:
     def _break(self) -> None:
         if self._breaks is not None and self._breaks.random() < 0.05:
             who = Disconnection(G, self._breaks.choice(self.clients).member_id, None)
-            self.harness.perform(self.harness.coordinator.groups.absent(who, self.harness.clock))
+            self.harness.perform(
+                self.harness.coordinator.groups.kind_of(G).member_disconnected(who, self.harness.clock)
+            )
 
     def _harm(self) -> None:
         self._break()

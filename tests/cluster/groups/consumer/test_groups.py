@@ -407,19 +407,19 @@ def test_offsets_are_committed_and_read_at_the_members_epoch_only() -> None:
         )
 
     commit("m1", 1)
-    harness.coordinator.groups.check_fetch(G, "m1", 1)
-    harness.coordinator.groups.check_fetch(G, None, -1)
+    harness.coordinator.groups.kind_of(G).check_fetch(G, "m1", 1)
+    harness.coordinator.groups.kind_of(G).check_fetch(G, None, -1)
     for epoch in (0, 2):
         with pytest.raises(StaleMemberEpochError):
             commit("m1", epoch)
         with pytest.raises(StaleMemberEpochError):
-            harness.coordinator.groups.check_fetch(G, "m1", epoch)
+            harness.coordinator.groups.kind_of(G).check_fetch(G, "m1", epoch)
     with pytest.raises(UnknownMemberIdError):
         commit("m2", 1)
     with pytest.raises(UnknownMemberIdError):
         commit("", -1)
     with pytest.raises(UnknownMemberIdError):
-        harness.coordinator.groups.check_fetch(G, "m2", 1)
+        harness.coordinator.groups.kind_of(G).check_fetch(G, "m2", 1)
     harness.beat("m1", -1)
     commit("", -1)
     with pytest.raises(UnknownMemberIdError):
@@ -432,10 +432,10 @@ def test_offsets_read_before_a_revocation_commit_with_either_epoch() -> None:
     harness.join("m2")
     kept = assigned(harness.beat("m1", 1, all_of(t=2)))
     for epoch in (1, 2):
-        harness.coordinator.groups.check_fetch(G, "m1", epoch)
+        harness.coordinator.groups.kind_of(G).check_fetch(G, "m1", epoch)
     harness.beat("m1", 2, kept)
     with pytest.raises(StaleMemberEpochError):
-        harness.coordinator.groups.check_fetch(G, "m1", 1)
+        harness.coordinator.groups.kind_of(G).check_fetch(G, "m1", 1)
 
 
 def test_an_unaffected_hosted_member_needs_no_new_epoch_or_write() -> None:

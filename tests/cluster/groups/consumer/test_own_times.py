@@ -31,7 +31,9 @@ def test_a_disconnected_member_gets_a_grace_period_based_on_its_interval() -> No
     harness = Harness({"t": 2})
     harness.join("m1", caller=SDK)
     harness.reload()
-    harness.perform(harness.coordinator.groups.absent(Disconnection(G, "m1", None), harness.clock))
+    harness.perform(
+        harness.coordinator.groups.kind_of(G).member_disconnected(Disconnection(G, "m1", None), harness.clock)
+    )
     harness.later(2 * INTERVAL_MS - 1)
     assert "m1" in harness.group.current.members
     harness.later(1)

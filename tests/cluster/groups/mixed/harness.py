@@ -37,7 +37,7 @@ class BridgeHarness(Harness):
     @property
     def classic(self) -> ClassicGroup:
         """The group, when it is a classic one."""
-        return self.coordinator.groups.classic[G]
+        return self.coordinator.groups.classic.groups[G]
 
     def ask_join(
         self,
@@ -62,7 +62,7 @@ class BridgeHarness(Harness):
             protocol_type="consumer",
             protocols=tuple(JoinGroupRequestProtocol(name=each, metadata=metadata) for each in protocols),
         )
-        return self._ask(lambda it: self.coordinator.groups.join(request, caller, it, self.clock))
+        return self._ask(lambda it: self.coordinator.groups.router.join(request, caller, it, self.clock))
 
     def classic_join(self, member: str = "", **options: Any) -> Any:
         """JoinGroup that is answered at once."""
@@ -99,7 +99,7 @@ class BridgeHarness(Harness):
                 for each, partitions in (assignments or {}).items()
             ),
         )
-        return self._ask(lambda it: self.coordinator.groups.sync(request, it, self.clock))
+        return self._ask(lambda it: self.coordinator.groups.router.sync(request, it, self.clock))
 
     def given(self, answer: Any) -> Assignment:
         """The partitions of an answered SyncGroup."""
@@ -116,7 +116,7 @@ class BridgeHarness(Harness):
     def ask_heartbeat(self, member: str, generation: int, instance: str | None = None) -> PendingReply[Any]:
         """Heartbeat."""
         request = HeartbeatRequest(group_id=G, member_id=member, generation_id=generation, group_instance_id=instance)
-        return self._ask(lambda it: self.coordinator.groups.heartbeat(request, it, self.clock))
+        return self._ask(lambda it: self.coordinator.groups.router.heartbeat(request, it, self.clock))
 
     def classic_heartbeat(self, member: str, generation: int, instance: str | None = None) -> str:
         """Send Heartbeat. Returns the name of the error code."""
@@ -126,7 +126,7 @@ class BridgeHarness(Harness):
     def classic_leave(self, member: str) -> Any:
         """LeaveGroup."""
         request = LeaveGroupRequest(group_id=G, members=(MemberIdentity(member_id=member),))
-        return self.answers.get(self._ask(lambda it: self.coordinator.groups.leave(request, it, self.clock)))
+        return self.answers.get(self._ask(lambda it: self.coordinator.groups.router.leave(request, it, self.clock)))
 
     def may_commit(self, member: str, generation: int) -> str:
         """The result that a commit would get."""

@@ -86,8 +86,8 @@ class BridgeSimulation(Simulation):
 
     def _protocol(self) -> str:
         coordinator = self.world.coordinator
-        if G in coordinator.groups.classic:
-            return "classic" if coordinator.groups.classic[G].members else "empty"
+        if G in coordinator.groups.classic.groups:
+            return "classic" if coordinator.groups.classic.groups[G].members else "empty"
         group = coordinator.groups.consumer.groups.get(G)
         return "empty" if group is None or not group.current.members else "new"
 

@@ -36,7 +36,7 @@ def test_an_upgrade_of_a_classic_group_keeps_all_assignments() -> None:
     joined = harness.join("new")
     assert joined.member_epoch == generation + 1
     assert assigned(joined) == NOTHING
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     assert (harness.has(one), harness.has(two)) == (FIRST, SECOND)
     assert harness.classic_heartbeat(one, generation) == "REBALANCE_IN_PROGRESS"
     assert harness.may_commit(one, generation) == "NONE", "what it has read until now"
@@ -138,7 +138,7 @@ def test_an_upgrade_is_reverted_if_its_write_fails() -> None:
     harness.send(first_heartbeat("new"))
     harness.lose_last(CoordinatorNotAvailableError("no room"))
     harness.hold = False
-    assert harness.coordinator.groups.classic == {G: group}
+    assert harness.coordinator.groups.classic.groups == {G: group}
     assert harness.coordinator.groups.consumer.groups == {}
     assert harness.classic_heartbeat(one, generation) == "NONE"
 
@@ -213,7 +213,7 @@ def test_a_group_is_downgraded_when_its_last_new_member_expires_or_is_removed() 
     old, generation = mixed(harness)
     for _ in range(9):
         harness.later(5_000)
-        if harness.coordinator.groups.classic:
+        if harness.coordinator.groups.classic.groups:
             break
         assert harness.classic_heartbeat(old, generation) == "NONE"
     assert set(harness.classic.members) == {old}
@@ -260,7 +260,7 @@ def test_a_downgrade_is_reverted_if_its_write_fails() -> None:
     harness.hold = False
     assert isinstance(harness.answers[leaving], CoordinatorNotAvailableError)
     assert isinstance(harness.answers[again], CoordinatorNotAvailableError)
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     assert set(harness.group.current.members) == {old, "new"}
     assert harness.classic_heartbeat(old, generation) == "NONE"
 

@@ -1,6 +1,7 @@
 """How a group changes its protocol, and how admin requests treat each type."""
 
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -8,6 +9,7 @@ from msgspec.structs import replace
 from ottla.cluster.coordination.errors import CoordinatorNotAvailableError
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.errors import GroupIdNotFoundError, NonEmptyGroupError, UnknownMemberIdError
+from ottla.cluster.groups.kind import GroupKind
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import GroupSettings, MemberClient, MigrationPolicy
 from ottla.cluster.groups.views import consumer_described, described, listed
@@ -33,14 +35,14 @@ def classic_join(harness: Harness) -> PendingReply[Any]:
         protocol_type="consumer",
         protocols=(JoinGroupRequestProtocol(name="range", metadata=SUBSCRIPTION),),
     )
-    harness.perform(harness.coordinator.groups.join(request, OLD_CLIENT, pending_reply, harness.clock))
+    harness.perform(harness.coordinator.groups.router.join(request, OLD_CLIENT, pending_reply, harness.clock))
     return pending_reply
 
 
 def leave(harness: Harness, *members: MemberIdentity) -> LeaveGroupResponse:
     pending_reply = harness.pending_reply()
     request = LeaveGroupRequest(group_id=G, members=members)
-    harness.perform(harness.coordinator.groups.leave(request, pending_reply, harness.clock))
+    harness.perform(harness.coordinator.groups.router.leave(request, pending_reply, harness.clock))
     answer = harness.answers[pending_reply]
     assert isinstance(answer, LeaveGroupResponse)
     return answer
@@ -58,7 +60,7 @@ def classic_without_members() -> Harness:
     assert isinstance(joined, JoinGroupResponse)
     assert joined.error_code == ErrorCode.NONE
     leave(harness, MemberIdentity(member_id=joined.member_id))
-    assert harness.coordinator.groups.classic[G].state.value == "Empty"
+    assert harness.coordinator.groups.classic.groups[G].state.value == "Empty"
     return harness
 
 
@@ -66,9 +68,9 @@ def test_a_classic_group_without_members_becomes_a_new_one_and_keeps_its_offsets
     harness = classic_without_members()
     commit(harness)
     assert assigned(harness.join("m1")) == all_of(t=3)
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     harness.reload()
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     assert harness.phase == "Stable"
     assert harness.coordinator.offsets.of(G)[WHERE].offset == 7
 
@@ -84,12 +86,12 @@ def test_a_classic_group_with_members_stays_one_when_the_policy_says_so() -> Non
 
 def test_a_protocol_change_is_reverted_if_its_write_fails() -> None:
     harness = classic_without_members()
-    group = harness.coordinator.groups.classic[G]
+    group = harness.coordinator.groups.classic.groups[G]
     harness.hold = True
     harness.send(first_heartbeat("m1"))
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     harness.lose_last(CoordinatorNotAvailableError("no room"))
-    assert harness.coordinator.groups.classic == {G: group}
+    assert harness.coordinator.groups.classic.groups == {G: group}
     assert harness.coordinator.groups.consumer.groups == {}
 
 
@@ -98,7 +100,7 @@ def test_a_new_protocol_member_is_unknown_to_the_classic_protocol() -> None:
     harness.join("m1")
     request = HeartbeatRequest(group_id=G, member_id="m1", generation_id=1)
     with pytest.raises(UnknownMemberIdError):
-        harness.coordinator.groups.heartbeat(request, harness.pending_reply(), harness.clock)
+        harness.coordinator.groups.router.heartbeat(request, harness.pending_reply(), harness.clock)
 
 
 def test_a_new_group_without_members_becomes_a_classic_one() -> None:
@@ -122,7 +124,7 @@ def test_a_classic_join_waits_until_the_group_deletion_is_persisted() -> None:
     harness.hold = True
     joining = classic_join(harness)
     assert joining not in harness.answers
-    assert harness.coordinator.groups.classic == {}
+    assert harness.coordinator.groups.classic.groups == {}
     harness.lose_last(CoordinatorNotAvailableError("no room"))
     assert isinstance(harness.answers[joining], OttlaError)
     assert harness.phase == "Empty"
@@ -192,10 +194,10 @@ def test_only_a_group_without_members_is_deleted_and_its_offsets_with_it() -> No
     harness.join("m1")
     with pytest.raises(NonEmptyGroupError):
         harness.coordinator.delete_group(G)
-    assert harness.coordinator.groups.may_read(G, "t")
-    assert not harness.coordinator.groups.may_read(G, "u")
+    assert harness.coordinator.groups.kind_of(G).may_read(G, "t")
+    assert not harness.coordinator.groups.kind_of(G).may_read(G, "u")
     harness.beat("m1", -1)
-    assert not harness.coordinator.groups.may_read(G, "t")
+    assert not harness.coordinator.groups.kind_of(G).may_read(G, "t")
     harness.perform(harness.coordinator.delete_group(G))
     assert not harness.coordinator.exists(G)
 
@@ -222,3 +224,18 @@ def test_offsets_of_topics_that_are_read_do_not_expire_and_an_unused_group_goes(
     for step in harness.coordinator.expire_offsets(harness.clock):
         harness.perform(step)
     assert not harness.coordinator.exists(G)
+
+
+def test_a_group_of_another_registered_kind_is_listed_and_keeps_its_id_to_itself() -> None:
+    harness = Harness(settings=NO_DELAY)
+    kind = Mock(GroupKind, groups={G: object()})
+    kind.check_commit.side_effect = GroupIdNotFoundError("it has no offsets")
+    harness.coordinator.groups.kinds.append(kind)
+    assert harness.coordinator.group_ids() == [G]
+    assert described(harness.coordinator, G) is kind.describe.return_value
+    with pytest.raises(GroupIdNotFoundError, match="no offsets"):
+        commit(harness)
+    with pytest.raises(GroupIdNotFoundError, match="neither"):
+        classic_join(harness)
+    with pytest.raises(GroupIdNotFoundError, match="neither"):
+        harness.send(first_heartbeat("m1"))
