@@ -13,7 +13,7 @@ from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.consumer import hosted
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
-from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_offset_key
 from ottla.cluster.groups.offsets import CommittedOffset, CommittedOffsets, OffsetPartition, tombstone
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.cluster.groups.settings import GroupSettings
@@ -29,50 +29,50 @@ class Coordinator:
     """Manages groups and their offsets. Refusals are raised as CoordinatorError before anything changes."""
 
     def __init__(self, settings: GroupSettings, rng: random.Random) -> None:
-        self._conditions = CoordinatorContext(settings)
-        self.groups = GroupTable(self._conditions, rng)
+        self._context = CoordinatorContext(settings)
+        self.groups = GroupTable(self._context, rng)
         self.offsets = CommittedOffsets()
-        self._kept = OffsetLoader()
-        self._gone_topics: list[str] = []
+        self._loader = OffsetLoader()
+        self._deleted_topics: list[str] = []
         self._corrected = 0
         self._hosts: Mapping[int, int] = {}
 
     def configure(self, settings: GroupSettings) -> None:
         """Apply new settings; existing sessions continue unchanged."""
-        self._conditions.settings = settings
+        self._context.settings = settings
 
-    def see_topics(self, topics: TopicsSnapshot, gone: Iterable[str] = ()) -> None:
-        """Apply new topics. gone: deleted topics, for `forget_gone`."""
-        self._conditions.topics = topics
-        self._gone_topics += gone
+    def update_topics(self, topics: TopicsSnapshot, deleted: Iterable[str] = ()) -> None:
+        """Apply new topics, and remember the deleted ones for `delete_offsets_of_deleted_topics`."""
+        self._context.topics = topics
+        self._deleted_topics += deleted
 
-    def see_hosts(self, hosts: Mapping[int, int]) -> None:
+    def update_hosts(self, hosts: Mapping[int, int]) -> None:
         """Apply the live nodes and their epochs: members hosted on other nodes are gone."""
         self._hosts = hosts
 
     def members_of_lost_nodes(self) -> Iterator[tuple[str, list[str]]]:
         """Yield the members whose node is gone, by group."""
         for group_id, group in self.groups.consumer.groups.items():
-            found = hosted.members_of_lost_nodes(group.current, self._hosts)
-            if found:
-                yield group_id, found
+            member_ids = hosted.members_of_lost_nodes(group.current, self._hosts)
+            if member_ids:
+                yield group_id, member_ids
 
     def expire_members(self, group_id: str, member_ids: Iterable[str], now: Timestamps) -> None:
         """Expire the sessions of missing members."""
         group = self.groups.consumer.groups.get(group_id)
         if group is not None:
-            for each in member_ids:
-                group.sessions.absent(each, now.now_ms)
+            for member_id in member_ids:
+                group.sessions.shorten_session(member_id, now.now_ms)
 
-    def forget_gone(self) -> GroupStep:
+    def delete_offsets_of_deleted_topics(self) -> GroupStep:
         """Delete the offsets of deleted topics."""
-        gone, self._gone_topics = self._gone_topics, []
-        return self.offsets.forget(gone) if gone else GroupStep()
+        deleted, self._deleted_topics = self._deleted_topics, []
+        return self.offsets.forget(deleted) if deleted else GroupStep()
 
     def read(self, key: bytes, value: bytes | None, now: Timestamps) -> None:
         """Load one record. For offsets, only the last record of each key is decoded, in `read_all`."""
-        if is_position(key):
-            self._kept.load_record(key, value)
+        if is_offset_key(key):
+            self._loader.load_record(key, value)
         else:
             record = decode_record(key, value)
             if record is None:
@@ -81,12 +81,12 @@ class Coordinator:
 
     def read_all(self) -> Iterator[None]:
         """Decode and apply the loaded offsets in steps."""
-        yield from self._kept.replay(self.offsets)
-        yield from self._kept.replay_pending(self.offsets)
+        yield from self._loader.replay(self.offsets)
+        yield from self._loader.replay_pending(self.offsets)
 
     def read_pending(self, producer_id: int, key: bytes, value: bytes) -> None:
         """Load an offset of a transaction."""
-        self._kept.load_pending(producer_id, key, value)
+        self._loader.load_pending(producer_id, key, value)
 
     def replay_pending(self, producer_id: int, records: Iterable[GroupRecord]) -> None:
         """Apply the offsets of an open transaction."""
@@ -95,7 +95,7 @@ class Coordinator:
 
     def end_transaction(self, marker: Marker) -> None:
         """Apply or drop the offsets of a transaction. The loader has them until `read_all`."""
-        self._kept.load_marker(marker)
+        self._loader.load_marker(marker)
         self.offsets.end_transaction(marker)
 
     def replay(self, records: Iterable[GroupRecord]) -> None:
@@ -117,7 +117,7 @@ class Coordinator:
         self.groups.loaded(now)
         for group_id, member_ids in self.members_of_lost_nodes():
             self.expire_members(group_id, member_ids, now)
-        return self.forget_gone()
+        return self.delete_offsets_of_deleted_topics()
 
     def expire(self, group_id: str, now: Timestamps) -> GroupStep:
         """Process a group's timeouts that are due."""
@@ -150,7 +150,7 @@ class Coordinator:
     def commit(
         self,
         group_id: str,
-        positions: Mapping[OffsetPartition, CommittedOffset],
+        offsets: Mapping[OffsetPartition, CommittedOffset],
         request: OffsetCommitRequest,
         now: Timestamps,
         producer: ProducerIdAndEpoch | None = None,
@@ -163,7 +163,7 @@ class Coordinator:
             # The member has the current generation. A producer cannot wait for the assignment, as a consumer would.
             with suppress(RebalanceInProgressError):
                 self.check_commit(request, now)
-        step = self.offsets.commit(group_id, positions)
+        step = self.offsets.commit(group_id, offsets)
         step.producer = producer
         return step
 
@@ -171,9 +171,9 @@ class Coordinator:
         """Delete a group without members, and its offsets. It disappears when the deletion is committed."""
         if not self.exists(group_id):
             raise GroupIdNotFoundError(f"there is no group {group_id}")
-        positions = self.offsets.partitions(group_id)
+        offsets = self.offsets.partitions(group_id)
         step = self.groups.kind_of(group_id).delete(group_id)
-        step.records[:0] = [tombstone(group_id, where) for where in positions]
+        step.records[:0] = [tombstone(group_id, where) for where in offsets]
         return step
 
     def check_delete_offsets(self, group_id: str) -> None:
@@ -185,10 +185,10 @@ class Coordinator:
     def correct_times(self, behind: Sequence[ClockLag]) -> Iterator[GroupStep]:
         """Rewrite offsets that were committed while the clock was behind.
 
-        behind: all corrections of the clock, in order; those of earlier calls were already applied.
+        `behind` has all corrections of the clock, in order, including those that earlier calls have applied.
         """
-        for each in behind[self._corrected :]:
-            yield from self.offsets.correct_times(each)
+        for lag in behind[self._corrected :]:
+            yield from self.offsets.correct_times(lag)
         self._corrected = len(behind)
 
     def expire_offsets(self, now: Timestamps) -> list[GroupStep]:
@@ -214,7 +214,7 @@ class Coordinator:
         return self.offsets.expired(
             group_id,
             wall_ms=now.wall_ms,
-            retention_ms=self._conditions.settings.offsets_retention_ms,
+            retention_ms=self._context.settings.offsets_retention_ms,
             since_wall_ms=retention.empty_since_wall_ms,
             subscribed=retention.subscribed,
         )

@@ -12,11 +12,11 @@ from ottla.cluster.coordination.replicas import Replicas, ServablePartitions
 from ottla.cluster.coordination.runtime import CoordinatorRuntime
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.groups.consumer.host import host_of
-from ottla.cluster.groups.consumer.hosted import to_wake
+from ottla.cluster.groups.consumer.hosted import members_to_wake
 from ottla.cluster.groups.coordinator import Coordinator
 from ottla.cluster.groups.member_watches import MemberWatches
 from ottla.cluster.groups.records.group_record import GroupRecord, OffsetCommitKey
-from ottla.cluster.groups.requests import ExpireOffsets, HostGone, TopicsGone
+from ottla.cluster.groups.requests import ExpireOffsets, HostLost, TopicsDeleted
 from ottla.cluster.groups.settings_source import GroupSettingsSource
 from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.common.callbacks import Callbacks
@@ -27,23 +27,23 @@ from ottla.kraft.metadata_cache import Metadata
 
 EXPIRY_CHECK_S = 600.0
 """Kafka's offsets.retention.check.interval.ms."""
-NEWS_S = 0.002
+NOTIFY_DELAY_S = 0.002
 """How long group changes are collected before members are notified."""
 
 
 class HostedMember(NamedTuple):
-    """A member that a node hosts for its client. must_ask: whether it should send a heartbeat now."""
+    """A member that a node hosts for its client."""
 
     group_id: str
     node_id: int
     member_id: str
-    must_ask: bool
+    needs_heartbeat: bool
 
 
 class Coordinators:
     """Runs the coordinator of each group whose partition this broker leads.
 
-    metadata: may be newer than the roles of this node's replicas.
+    Its metadata may be newer than the roles of this node's replicas.
     """
 
     def __init__(
@@ -60,14 +60,14 @@ class Coordinators:
         self._clock = clock
         self._settings = settings
         self._rng = rng
-        self._noted = RecordedTimes(clock.now_ms(), clock.wall_ms())
-        self._behind: list[ClockLag] = []
+        self._recorded_times = RecordedTimes(clock.now_ms(), clock.wall_ms())
+        self._clock_lags: list[ClockLag] = []
         self._topics = TopicsSnapshot({})
         self._hosts: Mapping[int, int] = {}
-        self._to_tell: dict[str, Coordinator] = {}
-        self._telling_s = 0.0
+        self._changed_groups: dict[str, Coordinator] = {}
+        self._notify_duration_s = 0.0
         self._watches = MemberWatches()
-        self._runtime.on_committed.add(self._kept)
+        self._runtime.on_committed.add(self._on_records_committed)
         self.on_heartbeats_needed: Callbacks[Mapping[int, Sequence[str]]] = Callbacks()
         """Runs with the hosted members that should send a heartbeat, by node."""
 
@@ -83,62 +83,62 @@ class Coordinators:
             # The retention of restored offsets counts from the restore, as that of the records does.
             restored_for_ms = self._clock.wall_ms() - self._metadata.image.restore.completed_ms
             if self._clock.may_delete and restored_for_ms >= self._settings.current().offsets_retention_ms:
-                behind = self._noted.behind(self._clock.now_ms(), self._clock.wall_ms())
+                behind = self._recorded_times.behind(self._clock.now_ms(), self._clock.wall_ms())
                 if behind is not None:
-                    self._behind.append(behind)
+                    self._clock_lags.append(behind)
                 for shard in self._runtime.shards():
-                    shard.submit_event(ExpireOffsets(self._behind))
+                    shard.submit_event(ExpireOffsets(self._clock_lags))
 
     def new_machine(self) -> Coordinator:
         """Return a coordinator with the current settings, topics and nodes."""
         coordinator = Coordinator(self._settings.current(), self._rng)
-        coordinator.see_topics(self._topics)
-        coordinator.see_hosts(self._hosts)
+        coordinator.update_topics(self._topics)
+        coordinator.update_hosts(self._hosts)
         return coordinator
 
     def roles_changed(self, image: MetadataImage) -> None:
         """Update all coordinators after the replicas have taken the roles in an image."""
         for shard in self._runtime.shards():
             shard.machine.configure(self._settings.current())
-        self._see_hosts(image)
+        self._update_hosts(image)
         self._runtime.roles_changed(image)
         # Last, so that new coordinators also learn of deleted topics.
-        self._see_topics()
+        self._update_topics()
 
-    def _see_hosts(self, image: MetadataImage) -> None:
+    def _update_hosts(self, image: MetadataImage) -> None:
         """Remove the members that were hosted on nodes which are gone."""
-        hosts = {each.node_id: each.broker_epoch for each in image.brokers.values() if not each.fenced}
+        hosts = {broker.node_id: broker.broker_epoch for broker in image.brokers.values() if not broker.fenced}
         if hosts == self._hosts:
             return
         self._hosts = hosts
         for shard in self._runtime.shards():
-            shard.machine.see_hosts(hosts)
+            shard.machine.update_hosts(hosts)
             for group_id, member_ids in tuple(shard.machine.members_of_lost_nodes()):
-                shard.submit_event(HostGone(group_id, member_ids))
+                shard.submit_event(HostLost(group_id, member_ids))
 
-    def _kept(self, coordinator: Coordinator, group_id: str, records: Sequence[GroupRecord]) -> None:
+    def _on_records_committed(self, coordinator: Coordinator, group_id: str, records: Sequence[GroupRecord]) -> None:
         """Schedule notifications for a changed group.
 
         Checking all members of a large group takes long, so there are pauses in between.
         """
         if not records or isinstance(records[0].key, OffsetCommitKey):
             return
-        if not self._to_tell:
+        if not self._changed_groups:
             loop = asyncio.get_running_loop()
-            loop.call_later(max(NEWS_S, 10 * self._telling_s), self._notify_members)
-        self._to_tell[group_id] = coordinator
+            loop.call_later(max(NOTIFY_DELAY_S, 10 * self._notify_duration_s), self._notify_members)
+        self._changed_groups[group_id] = coordinator
 
     def _notify_members(self) -> None:
         began_s = real_time.perf_counter()
         members_by_node: dict[int, list[str]] = {}
-        groups, self._to_tell = self._to_tell, {}
+        groups, self._changed_groups = self._changed_groups, {}
         for group_id, coordinator in groups.items():
             group = coordinator.groups.consumer.groups.get(group_id)
             if group is not None:
-                for host, member_id in to_wake(group.committed):
+                for host, member_id in members_to_wake(group.committed):
                     members_by_node.setdefault(host.node_id, []).append(member_id)
                 self._watches.group_changed(coordinator, group_id)
-        self._telling_s = 0.0 if IS_SIMULATED.get() else real_time.perf_counter() - began_s
+        self._notify_duration_s = 0.0 if IS_SIMULATED.get() else real_time.perf_counter() - began_s
         if members_by_node:
             self.on_heartbeats_needed.run(members_by_node)
 
@@ -161,28 +161,28 @@ class Coordinators:
     def expire_members(self, group_id: str, member_ids: Sequence[str]) -> None:
         """Remove members that their nodes do not know."""
         with suppress(NotCoordinatorError):
-            self._runtime.shard(group_id).submit_event(HostGone(group_id, member_ids))
+            self._runtime.shard(group_id).submit_event(HostLost(group_id, member_ids))
 
     def lease_ended(self) -> None:
         """Close all shards, so that waiting clients look for the next coordinator."""
         self._runtime.lease_ended()
 
-    def _see_topics(self) -> None:
+    def _update_topics(self) -> None:
         """Pass new topics to the groups, which check them on the next heartbeat. Offsets of deleted topics are
         deleted.
         """
         image = self._metadata.image
         if image.topics_by_name is not self._topics.by_name:
             before, self._topics = self._topics, TopicsSnapshot(image.topics_by_name, image.offset)
-            gone = self._topics.gone_since(before)
+            gone = self._topics.deleted_since(before)
             for shard in self._runtime.shards():
-                shard.machine.see_topics(self._topics, gone)
-                shard.submit_event(TopicsGone())
+                shard.machine.update_topics(self._topics, gone)
+                shard.submit_event(TopicsDeleted())
 
     def shard(self, group_id: str) -> CoordinatorShard[Coordinator]:
         """Return the shard of a group. Raises NotCoordinatorError."""
         # A member may have learned of a topic from this node before all of its replicas exist.
-        self._see_topics()
+        self._update_topics()
         return self._runtime.shard(group_id)
 
     def shard_at(self, partition: int) -> CoordinatorShard[Coordinator]:
@@ -205,12 +205,12 @@ class Coordinators:
 def _hosted(coordinator: Coordinator) -> Iterator[HostedMember]:
     """Yield a coordinator's hosted members, except static ones, which may be away for a while."""
     for group_id, group in tuple(coordinator.groups.consumer.groups.items()):
-        waking = {member_id for _, member_id in to_wake(group.committed)}
+        waking = {member_id for _, member_id in members_to_wake(group.committed)}
         # One member is enough to make the group check its topics.
-        must_look = group.has_new_topics
+        must_check_topics = group.has_new_topics
         for member in tuple(group.committed.members.values()):
             host = host_of(member.member_id)
             if host is not None and member.instance_id is None:
-                must_ask = must_look or member.member_id in waking
-                must_look = False
-                yield HostedMember(group_id, host.node_id, member.member_id, must_ask)
+                needs_heartbeat = must_check_topics or member.member_id in waking
+                must_check_topics = False
+                yield HostedMember(group_id, host.node_id, member.member_id, needs_heartbeat)

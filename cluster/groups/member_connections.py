@@ -5,18 +5,19 @@ from typing import NamedTuple
 MEMBERS_MAX = 100
 """Maximum number of tracked members for each connection. The loss of the connection is not noticed for further ones."""
 ID_BYTES_MAX = 1_000
-GAPS_MIN = 3
+INTERVALS_MIN = 3
 """The number of heartbeat intervals that must be known before the longest predicts the next heartbeat."""
 RECONNECT_MS = 1_000
 """The time that a client gets to reconnect."""
 
 
 class Disconnection(NamedTuple):
-    """A member whose connection broke. interval_ms: its longest heartbeat interval, None if unknown."""
+    """A member whose connection broke."""
 
     group_id: str
     member_id: str
     interval_ms: int | None
+    """Its longest heartbeat interval, or None if that is unknown."""
 
     def max_wait_ms(self, session_timeout_ms: int) -> int:
         """Return how long to wait for the member: until its next heartbeat is overdue, counted from a new connection.
@@ -25,19 +26,19 @@ class Disconnection(NamedTuple):
         (Kafka's heartbeat.interval.ms).
         """
         if self.interval_ms is None:
-            wanted_ms = session_timeout_ms // 3 + RECONNECT_MS
+            wait_ms = session_timeout_ms // 3 + RECONNECT_MS
         else:
-            wanted_ms = self.interval_ms + max(self.interval_ms, RECONNECT_MS)
-        return min(wanted_ms, session_timeout_ms)
+            wait_ms = self.interval_ms + max(self.interval_ms, RECONNECT_MS)
+        return min(wait_ms, session_timeout_ms)
 
 
 class _ConnectedMember:
-    __slots__ = ("beat_ms", "connection", "gaps", "longest_ms")
+    __slots__ = ("connection", "heartbeat_ms", "intervals", "longest_ms")
 
     def __init__(self, connection: object) -> None:
         self.connection = connection
-        self.gaps = 0
-        self.beat_ms: int | None = None
+        self.intervals = 0
+        self.heartbeat_ms: int | None = None
         self.longest_ms = 0
 
 
@@ -48,27 +49,29 @@ class MemberConnections:
         self._members: dict[tuple[str, str], _ConnectedMember] = {}
         self._by_connection: dict[object, dict[tuple[str, str], None]] = {}
 
-    def record_request(self, connection: object, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
-        """Record a request of a member. beat_ms: its time, if it was a heartbeat."""
-        who = (group_id, member_id)
-        member = self._members.get(who)
+    def record_request(
+        self, connection: object, group_id: str, member_id: str, heartbeat_ms: int | None = None
+    ) -> None:
+        """Record a request of a member, with its time if it was a heartbeat."""
+        key = (group_id, member_id)
+        member = self._members.get(key)
         if member is None or member.connection is not connection:
             if not member_id or len(group_id) + len(member_id) > ID_BYTES_MAX:
                 return
-            own = self._by_connection.setdefault(connection, {})
-            if len(own) >= MEMBERS_MAX:
+            connection_members = self._by_connection.setdefault(connection, {})
+            if len(connection_members) >= MEMBERS_MAX:
                 return
             if member is not None:
-                self._forget(who, member.connection)
+                self._forget(key, member.connection)
                 member.connection = connection
             else:
-                member = self._members[who] = _ConnectedMember(connection)
-            own[who] = None
-        if beat_ms is not None and member.beat_ms is not None:
-            member.longest_ms = max(member.longest_ms, beat_ms - member.beat_ms)
-            member.gaps += 1
+                member = self._members[key] = _ConnectedMember(connection)
+            connection_members[key] = None
+        if heartbeat_ms is not None and member.heartbeat_ms is not None:
+            member.longest_ms = max(member.longest_ms, heartbeat_ms - member.heartbeat_ms)
+            member.intervals += 1
         # A joining member sends no heartbeats meanwhile.
-        member.beat_ms = beat_ms
+        member.heartbeat_ms = heartbeat_ms
 
     def left(self, group_id: str, member_id: str) -> None:
         """Forget a member that has left."""
@@ -79,14 +82,14 @@ class MemberConnections:
     def connection_lost(self, connection: object) -> list[Disconnection]:
         """Forget a broken connection. Returns the members that last used it."""
         absent = []
-        for who in self._by_connection.pop(connection, ()):
-            member = self._members.pop(who)
-            known = member.gaps >= GAPS_MIN
-            absent.append(Disconnection(*who, member.longest_ms if known else None))
+        for key in self._by_connection.pop(connection, ()):
+            member = self._members.pop(key)
+            known = member.intervals >= INTERVALS_MIN
+            absent.append(Disconnection(*key, member.longest_ms if known else None))
         return absent
 
-    def _forget(self, who: tuple[str, str], connection: object) -> None:
-        own = self._by_connection[connection]
-        del own[who]
-        if not own:
+    def _forget(self, key: tuple[str, str], connection: object) -> None:
+        connection_members = self._by_connection[connection]
+        del connection_members[key]
+        if not connection_members:
             del self._by_connection[connection]

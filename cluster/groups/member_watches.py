@@ -11,38 +11,37 @@ from contextlib import contextmanager
 from ottla.cluster.groups.consumer.state import ConsumerGroupState
 from ottla.cluster.groups.coordinator import Coordinator
 
-CALM_S = 0.1
+SETTLE_S = 0.1
 """The coordinator requests heartbeats after the group has not changed for this long. When many processes start
 together, each new one would otherwise make the earlier ones release partitions.
 """
-CALM_MAX_WAIT_S = 1.0
+SETTLE_MAX_WAIT_S = 1.0
 """The maximum delay, for groups that change constantly."""
 
 
 class _WatchedMember:
-    """A watched member. called: whether a requested heartbeat has not arrived yet."""
+    """A member with an open `WatchMember` call."""
 
     def __init__(self) -> None:
         self.needs_heartbeat = asyncio.Event()
-        self.called = False
+        self.is_requested = False
+        """Whether a requested heartbeat has not arrived yet."""
 
-    def call(self) -> None:
-        self.called = True
+    def request_heartbeat(self) -> None:
+        self.is_requested = True
         self.needs_heartbeat.set()
 
 
 class _WatchedGroup:
-    """The watched members of a group.
-
-    called_epoch: the group epoch when heartbeats were last requested. looking_since_s: when a pending check was
-    scheduled, or None.
-    """
+    """The watched members of a group."""
 
     def __init__(self) -> None:
         self.members: dict[str, _WatchedMember] = {}
-        self.called_epoch = -1
+        self.requested_epoch = -1
+        """The group epoch when heartbeats were last requested."""
         self.seen_epoch = -1
-        self.looking_since_s: float | None = None
+        self.check_scheduled_s: float | None = None
+        """When the pending check was scheduled, or None if there is none."""
 
 
 class MemberWatches:
@@ -70,37 +69,37 @@ class MemberWatches:
         """Allow another request after a member's heartbeat was answered: the group may have changed in the meantime."""
         group = self._groups.get(group_id)
         member = None if group is None else group.members.get(member_id)
-        if member is not None and member.called:
-            member.called = False
+        if member is not None and member.is_requested:
+            member.is_requested = False
             self.group_changed(coordinator, group_id)
 
     def group_changed(self, coordinator: Coordinator, group_id: str) -> None:
         """Request heartbeats from the members that a change affects, at once or when the membership has settled."""
         group = self._groups.get(group_id)
-        if group is not None and group.looking_since_s is None:
+        if group is not None and group.check_scheduled_s is None:
             loop = asyncio.get_running_loop()
-            group.looking_since_s = loop.time()
+            group.check_scheduled_s = loop.time()
             loop.call_soon(self._check_group, coordinator, group_id, group)
 
     def _check_group(self, coordinator: Coordinator, group_id: str, group: _WatchedGroup) -> None:
-        assert group.looking_since_s is not None
-        found = coordinator.groups.consumer.groups.get(group_id)
-        if found is not None:
-            state, loop = found.committed, asyncio.get_running_loop()
-            is_calm = state.epoch in (group.seen_epoch, group.called_epoch)
+        assert group.check_scheduled_s is not None
+        consumer_group = coordinator.groups.consumer.groups.get(group_id)
+        if consumer_group is not None:
+            state, loop = consumer_group.committed, asyncio.get_running_loop()
+            is_settled = state.epoch in (group.seen_epoch, group.requested_epoch)
             group.seen_epoch = state.epoch
-            if not is_calm and loop.time() < group.looking_since_s + CALM_MAX_WAIT_S:
-                loop.call_later(CALM_S, self._check_group, coordinator, group_id, group)
+            if not is_settled and loop.time() < group.check_scheduled_s + SETTLE_MAX_WAIT_S:
+                loop.call_later(SETTLE_S, self._check_group, coordinator, group_id, group)
                 return
-            group.called_epoch = state.epoch
-            _call(group.members, state)
-        group.looking_since_s = None
+            group.requested_epoch = state.epoch
+            _request_heartbeats(group.members, state)
+        group.check_scheduled_s = None
 
 
-def _call(members: dict[str, _WatchedMember], state: ConsumerGroupState) -> None:
+def _request_heartbeats(members: dict[str, _WatchedMember], state: ConsumerGroupState) -> None:
     for member_id, member in members.items():
-        if not member.called and state.needs_heartbeat(member_id):
-            member.call()
-        if member.called and state.epoch > state.assignment_epoch:
+        if not member.is_requested and state.needs_heartbeat(member_id):
+            member.request_heartbeat()
+        if member.is_requested and state.epoch > state.assignment_epoch:
             # Its heartbeat computes a new target assignment, after which the others are checked again.
             return

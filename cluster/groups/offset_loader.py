@@ -8,7 +8,7 @@ from ottla.cluster.groups.pending_offsets import PendingOffsets
 from ottla.cluster.groups.records.group_record import OFFSET_KINDS, OffsetCommitKey, OffsetCommitValue, decode_record
 from ottla.records.transactions import Marker
 
-POSITIONS_PER_STEP = 500
+OFFSETS_PER_STEP = 500
 """Takes a millisecond or two."""
 
 _KIND = struct.Struct(">h")
@@ -20,7 +20,7 @@ _TIME = struct.Struct(">q")
 _PREFIXES = tuple(_KIND.pack(kind) for kind in OFFSET_KINDS)
 
 
-def is_position(key: bytes) -> bool:
+def is_offset_key(key: bytes) -> bool:
     """Return whether a record's key is that of a committed offset."""
     return key[:2] in _PREFIXES
 
@@ -50,12 +50,12 @@ class OffsetLoader:
     def replay(self, offsets: CommittedOffsets) -> Iterator[None]:
         """Apply all offsets in steps. Raises DamagedGroupRecordError."""
         for number, (key, value) in enumerate(self._last.items(), 1):
-            found = _decoded(key, value) if value is not None else None
-            if found is not None:
-                offsets.put(*found)
+            decoded = _decoded(key, value) if value is not None else None
+            if decoded is not None:
+                offsets.put(*decoded)
             else:
                 _replay_any(offsets, key, value)
-            if number % POSITIONS_PER_STEP == 0:
+            if number % OFFSETS_PER_STEP == 0:
                 yield
         self._last.clear()
 
@@ -67,7 +67,7 @@ class OffsetLoader:
                 record = decode_record(key, value)
                 assert record is not None
                 offsets.replay_pending(producer_id, record)
-            if number % POSITIONS_PER_STEP == 0:
+            if number % OFFSETS_PER_STEP == 0:
                 yield
 
 

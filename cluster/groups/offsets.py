@@ -16,17 +16,14 @@ from ottla.records.transactions import Marker
 
 
 class CommittedOffset(NamedTuple):
-    """A committed offset.
-
-    committed_wall_ms, expires_wall_ms: milliseconds since the Unix epoch. expires_wall_ms is -1 if the configured
-    retention time applies.
-    """
+    """A committed offset. Its times are milliseconds since the Unix epoch."""
 
     offset: int
     leader_epoch: int
     metadata: str
     committed_wall_ms: int
     expires_wall_ms: int = -1
+    """-1 if the configured retention time applies."""
 
 
 class OffsetPartition(NamedTuple):
@@ -42,7 +39,7 @@ class CommittedOffsets:
     def __init__(self) -> None:
         self._groups: dict[str, dict[OffsetPartition, CommittedOffset]] = {}
         # group -> partition -> number of commits in progress.
-        self._coming: dict[str, Counter[OffsetPartition]] = {}
+        self._in_flight: dict[str, Counter[OffsetPartition]] = {}
         self._pending: dict[str, PendingOffsets[OffsetPartition, CommittedOffset]] = {}
 
     def of(self, group: str) -> Mapping[OffsetPartition, CommittedOffset]:
@@ -59,12 +56,12 @@ class CommittedOffsets:
 
     def partitions(self, group: str) -> Collection[OffsetPartition]:
         """Return the partitions that have an offset or may be about to get one. A deletion must cover all of them."""
-        return dict.fromkeys([*self.of(group), *self._coming.get(group, ()), *self.unstable(group)])
+        return dict.fromkeys([*self.of(group), *self._in_flight.get(group, ()), *self.unstable(group)])
 
     def pending_producers(self, group: str) -> list[tuple[OffsetPartition, int]]:
         """Return the partitions whose offset is in an open transaction, each with the first such producer."""
         by_key = self._pending[group].by_key if group in self._pending else {}
-        return [(where, next(iter(offsets))) for where, offsets in by_key.items()]
+        return [(topic_partition, next(iter(offsets))) for topic_partition, offsets in by_key.items()]
 
     def replay_pending(self, producer_id: int, record: GroupRecord) -> None:
         """Apply a record of an open transaction."""
@@ -77,38 +74,38 @@ class CommittedOffsets:
     def end_transaction(self, marker: Marker) -> None:
         """Apply or drop the offsets of a transaction."""
         for group, pending in list(self._pending.items()):
-            for where, position in pending.end(marker.producer.producer_id, commit=marker.commit).items():
-                self.put(group, where, position)
+            for topic_partition, position in pending.end(marker.producer.producer_id, commit=marker.commit).items():
+                self.put(group, topic_partition, position)
             if not pending.by_key:
                 del self._pending[group]
 
     def replay(self, key: OffsetCommitKey, value: OffsetCommitValue | None) -> None:
         """Apply a committed record."""
-        where = OffsetPartition(key.topic, key.partition)
+        topic_partition = OffsetPartition(key.topic, key.partition)
         if key.group in self._pending:
-            self._pending[key.group].supersede(where)
+            self._pending[key.group].supersede(topic_partition)
         if value is None:
-            found = self._groups.get(key.group)
-            if found is not None:
-                found.pop(where, None)
-                if not found:
+            offsets = self._groups.get(key.group)
+            if offsets is not None:
+                offsets.pop(topic_partition, None)
+                if not offsets:
                     del self._groups[key.group]
             return
-        self.put(key.group, where, _offset_of(value))
+        self.put(key.group, topic_partition, _offset_of(value))
 
-    def put(self, group: str, where: OffsetPartition, position: CommittedOffset) -> None:
+    def put(self, group: str, topic_partition: OffsetPartition, position: CommittedOffset) -> None:
         """Store a committed offset."""
-        self._groups.setdefault(group, {})[where] = position
+        self._groups.setdefault(group, {})[topic_partition] = position
 
     def has_pending_commits(self, group: str) -> bool:
         """Return whether commits are in progress: then the known offsets are outdated."""
-        return group in self._coming or group in self._pending
+        return group in self._in_flight or group in self._pending
 
-    def commit(self, group: str, positions: Mapping[OffsetPartition, CommittedOffset]) -> GroupStep:
+    def commit(self, group: str, offsets: Mapping[OffsetPartition, CommittedOffset]) -> GroupStep:
         """Store offsets. They can be read once they are committed."""
         records = [
             GroupRecord(
-                OffsetCommitKey(group=group, topic=where.topic, partition=where.partition),
+                OffsetCommitKey(group=group, topic=topic_partition.topic, partition=topic_partition.partition),
                 OffsetCommitValue(
                     offset=position.offset,
                     leader_epoch=position.leader_epoch,
@@ -117,15 +114,15 @@ class CommittedOffsets:
                     expire_timestamp=position.expires_wall_ms,
                 ),
             )
-            for where, position in positions.items()
+            for topic_partition, position in offsets.items()
         ]
-        self._coming.setdefault(group, Counter()).update(positions.keys())
+        self._in_flight.setdefault(group, Counter()).update(offsets.keys())
 
         def commit_ended(_: object = None) -> GroupStep:
-            left = self._coming.pop(group)
-            left.subtract(positions.keys())
+            left = self._in_flight.pop(group)
+            left.subtract(offsets.keys())
             if left := +left:
-                self._coming[group] = left
+                self._in_flight[group] = left
             return GroupStep()
 
         return GroupStep(records=records, on_commit=commit_ended, on_failure=commit_ended)
@@ -137,16 +134,20 @@ class CommittedOffsets:
         """
         steps = []
         for group, known in self._groups.items():
-            coming = {*self._coming.get(group, ()), *self.unstable(group)}
+            in_flight = {*self._in_flight.get(group, ()), *self.unstable(group)}
             noted = {
-                where: position._replace(
+                topic_partition: position._replace(
                     committed_wall_ms=behind.corrected(position.committed_wall_ms),
                     expires_wall_ms=behind.corrected(position.expires_wall_ms),
                 )
-                for where, position in known.items()
-                if where not in coming
+                for topic_partition, position in known.items()
+                if topic_partition not in in_flight
             }
-            changed = {where: each for where, each in noted.items() if each != known[where]}
+            changed = {
+                topic_partition: corrected
+                for topic_partition, corrected in noted.items()
+                if corrected != known[topic_partition]
+            }
             if changed:
                 steps.append(self.commit(group, changed))
         return steps
@@ -154,7 +155,7 @@ class CommittedOffsets:
     def delete(self, group: str, partitions: Iterable[OffsetPartition]) -> GroupStep:
         """Delete the offsets of these partitions, which the caller has checked."""
         known = self.partitions(group)
-        return GroupStep(records=[tombstone(group, each) for each in partitions if each in known])
+        return GroupStep(records=[tombstone(group, partition) for partition in partitions if partition in known])
 
     def forget(self, topics: Iterable[str]) -> GroupStep:
         """Delete all offsets of deleted topics, so that a new topic with the same name is read from its start.
@@ -163,30 +164,33 @@ class CommittedOffsets:
         """
         gone = frozenset(topics)
         records = []
-        for group in dict.fromkeys([*self._groups, *self._coming, *self._pending]):
-            records += [tombstone(group, where) for where in self.partitions(group) if where.topic in gone]
+        for group in dict.fromkeys([*self._groups, *self._in_flight, *self._pending]):
+            records += [
+                tombstone(group, topic_partition)
+                for topic_partition in self.partitions(group)
+                if topic_partition.topic in gone
+            ]
         return GroupStep(records=records)
 
     def expired(
         self, group: str, *, wall_ms: int, retention_ms: int, since_wall_ms: int, subscribed: frozenset[str]
     ) -> list[GroupRecord]:
-        """Return tombstones for the expired offsets of a group (KIP-211).
+        """Return tombstones for the expired offsets of a group (KIP-211), except those of the subscribed topics.
 
-        since_wall_ms: since when the group is empty. With -1, the time counts from each commit, as for groups that
-        never had members. subscribed: topics that are currently read, whose offsets are kept.
+        The retention counts from each commit, or from `since_wall_ms`, when the group became empty, if that is later.
         """
-        gone = []
-        for where, position in self.of(group).items():
-            if where.topic in subscribed:
+        tombstones = []
+        for topic_partition, position in self.of(group).items():
+            if topic_partition.topic in subscribed:
                 continue
             if position.expires_wall_ms >= 0:
-                over = position.expires_wall_ms <= wall_ms
+                is_expired = position.expires_wall_ms <= wall_ms
             else:
                 begin = max(position.committed_wall_ms, since_wall_ms)
-                over = begin + retention_ms <= wall_ms
-            if over:
-                gone.append(tombstone(group, where))
-        return gone
+                is_expired = begin + retention_ms <= wall_ms
+            if is_expired:
+                tombstones.append(tombstone(group, topic_partition))
+        return tombstones
 
 
 def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
@@ -195,6 +199,8 @@ def _offset_of(value: OffsetCommitValue) -> CommittedOffset:
     )
 
 
-def tombstone(group: str, where: OffsetPartition) -> GroupRecord:
+def tombstone(group: str, topic_partition: OffsetPartition) -> GroupRecord:
     """Return the tombstone of an offset."""
-    return GroupRecord(OffsetCommitKey(group=group, topic=where.topic, partition=where.partition), None)
+    return GroupRecord(
+        OffsetCommitKey(group=group, topic=topic_partition.topic, partition=topic_partition.partition), None
+    )

@@ -97,14 +97,15 @@ class Leave(_KafkaRequest[LeaveGroupRequest], frozen=True):
 
 
 class Commit(_KafkaRequest[OffsetCommitRequest], frozen=True):
-    """Commit offsets; the request identifies the member. producer: they belong to its transaction."""
+    """Commit offsets; the request identifies the member."""
 
-    positions: Mapping[OffsetPartition, CommittedOffset]
+    offsets: Mapping[OffsetPartition, CommittedOffset]
     producer: ProducerIdAndEpoch | None = None
+    """The producer to whose transaction the offsets belong, if any."""
 
     def decide(self, coordinator: Coordinator, pending_reply: PendingReply[None], now: Timestamps) -> GroupStep:
         """Check the member and store the offsets."""
-        step = coordinator.commit(self.key, self.positions, self.request, now, self.producer)
+        step = coordinator.commit(self.key, self.offsets, self.request, now, self.producer)
         return step.answer(pending_reply, None)
 
 
@@ -118,7 +119,7 @@ class Delete(Struct, frozen=True):
         return coordinator.delete_group(self.key).answer(pending_reply, None)
 
 
-class DeletePositions(Struct, frozen=True):
+class DeleteOffsets(Struct, frozen=True):
     """Delete offsets of a group."""
 
     key: str
@@ -129,7 +130,7 @@ class DeletePositions(Struct, frozen=True):
         return coordinator.offsets.delete(self.key, self.partitions).answer(pending_reply, None)
 
 
-class MemberAbsent(Struct, frozen=True):
+class MemberDisconnected(Struct, frozen=True):
     """A member's connection broke."""
 
     disconnection: Disconnection
@@ -144,7 +145,7 @@ class MemberAbsent(Struct, frozen=True):
         return (coordinator.groups.kind_of(self.key).member_disconnected(self.disconnection, now),)
 
 
-class HostGone(Struct, frozen=True):
+class HostLost(Struct, frozen=True):
     """The node that hosts some members of a group is gone."""
 
     key: str
@@ -156,20 +157,21 @@ class HostGone(Struct, frozen=True):
         return ()
 
 
-class TopicsGone(Struct, frozen=True):
+class TopicsDeleted(Struct, frozen=True):
     """Topics were deleted."""
 
     key: None = None
 
     def steps(self, coordinator: Coordinator, _now: Timestamps) -> Iterable[GroupStep]:
         """Delete their offsets."""
-        return (coordinator.forget_gone(),)
+        return (coordinator.delete_offsets_of_deleted_topics(),)
 
 
 class ExpireOffsets(Struct, frozen=True):
-    """Expire unused offsets. behind: all corrections of a clock that was behind, in order."""
+    """Expire unused offsets."""
 
     behind: Sequence[ClockLag] = ()
+    """All corrections of a clock that was behind, in order."""
     key: None = None
 
     def steps(self, coordinator: Coordinator, now: Timestamps) -> Iterable[GroupStep]:

@@ -26,18 +26,18 @@ class GroupSettingsSource:
         image = self._metadata.image
         if image.configs is not self._read_from:
             before, self._read_from = self._read_from, image.configs
-            if before is None or self._concerned(before, image.configs):
+            if before is None or self._affects_groups(before, image.configs):
                 self._settings = self._read(image)
         return self._settings
 
     @staticmethod
-    def _concerned(old: Configs, new: Configs) -> bool:
+    def _affects_groups(old: Configs, new: Configs) -> bool:
         changed = changed_configs(old, new)
         return bool(changed[ResourceType.BROKER] or changed[ResourceType.GROUP])
 
     def _read(self, image: MetadataImage) -> GroupSettings:
-        found = config_layers(image, static=self._static)
-        config = broker_config(found)
+        layers = config_layers(image, static=self._static)
+        config = broker_config(layers)
         return GroupSettings(
             min_session_timeout_ms=config.group_min_session_timeout_ms,
             max_session_timeout_ms=config.group_max_session_timeout_ms,
@@ -58,7 +58,9 @@ class GroupSettingsSource:
             consumer_max_size=config.group_consumer_max_size,
             consumer_assignors=tuple(config.group_consumer_assignors.split(",")),
             own_times={
-                resource.name: ConsumerTimes(group_value(values, found, SESSION), group_value(values, found, HEARTBEAT))
+                resource.name: ConsumerTimes(
+                    group_value(values, layers, SESSION), group_value(values, layers, HEARTBEAT)
+                )
                 for resource, values in image.configs.items()
                 if resource.type == ResourceType.GROUP
             },

@@ -15,11 +15,11 @@ from ottla.cluster.groups.records.group_record import GroupRecord
 class GroupTable:
     """Finds the kind that holds a group. A new kind implements `GroupKind` and is added to `kinds`."""
 
-    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
-        self.classic = ClassicGroups(conditions, rng)
-        self.consumer = ConsumerGroups(conditions, Downgrades(conditions, self.classic), rng)
+    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
+        self.classic = ClassicGroups(context, rng)
+        self.consumer = ConsumerGroups(context, Downgrades(context, self.classic), rng)
         self.kinds: list[GroupKind] = [self.classic, self.consumer]
-        self.router = ProtocolRouter(conditions, self.classic, self.consumer, self.kind_of, rng)
+        self.router = ProtocolRouter(context, self.classic, self.consumer, self.kind_of, rng)
         """Takes the requests of classic and KIP-848 members."""
 
     def __contains__(self, group_id: str) -> bool:

@@ -20,7 +20,7 @@ _PART = struct.Struct(">16sI")
 
 
 class TopicsSnapshot:
-    """The topics of one metadata image. offset: its position in the metadata log.
+    """The topics of the metadata image at one offset of the metadata log.
 
     There is a new snapshot whenever topics change, so groups only compare the identity of the object.
     """
@@ -33,38 +33,38 @@ class TopicsSnapshot:
 
     def topic_id(self, name: str) -> UUID | None:
         """Return the id of a topic, or None if it does not exist (yet)."""
-        found = self.by_name.get(name)
-        return None if found is None else found.topic_id
+        topic = self.by_name.get(name)
+        return None if topic is None else topic.topic_id
 
     def name(self, topic_id: UUID) -> str | None:
         """Return the name of a topic, or None if it no longer exists."""
         if self._names is None:
-            self._names = {each.topic_id: name for name, each in self.by_name.items()}
+            self._names = {topic.topic_id: name for name, topic in self.by_name.items()}
         return self._names.get(topic_id)
 
-    def gone_since(self, before: "TopicsSnapshot") -> list[str]:
+    def deleted_since(self, before: "TopicsSnapshot") -> list[str]:
         """Return the names of topics deleted since `before`, even if new topics have the same names."""
         return [
             name
             for name, old in before.by_name.items()
-            if (now := self.by_name.get(name)) is not old and (now is None or now.topic_id != old.topic_id)
+            if (new := self.by_name.get(name)) is not old and (new is None or new.topic_id != old.topic_id)
         ]
 
     def partitions(self, names: Iterable[str]) -> dict[UUID, int]:
         """Return the numbers of partitions of those topics that exist."""
-        found = (self.by_name.get(each) for each in names)
-        return {each.topic_id: len(each.partitions) for each in found if each is not None}
+        topics = (self.by_name.get(name) for name in names)
+        return {topic.topic_id: len(topic.partitions) for topic in topics if topic is not None}
 
     def matching(self, regex: str) -> tuple[str, ...]:
         """Return the names that fully match a regular expression, sorted. Raises InvalidRegularExpressionError."""
-        found = self._matched.get(regex)
-        if found is None:
+        matches = self._matched.get(regex)
+        if matches is None:
             pattern = compiled(regex)
-            found = tuple(sorted(each for each in self.by_name if pattern.fullmatch(each)))
+            matches = tuple(sorted(name for name in self.by_name if pattern.fullmatch(name)))
             if len(self._matched) >= REGEXES_MAX:
                 del self._matched[next(iter(self._matched))]
-            self._matched[regex] = found
-        return found
+            self._matched[regex] = matches
+        return matches
 
     def metadata_hash(self, names: Iterable[str]) -> int:
         """Return a hash that changes when one of these topics is created, deleted, recreated or extended.
@@ -72,13 +72,13 @@ class TopicsSnapshot:
         It is 0 if none of them exists.
         """
         digest = hashlib.blake2b(digest_size=8)
-        some = False
+        has_topics = False
         for name in sorted(set(names)):
-            found = self.by_name.get(name)
-            if found is not None:
-                some = True
-                digest.update(_PART.pack(found.topic_id.bytes, len(found.partitions)))
-        return int.from_bytes(digest.digest(), "big", signed=True) if some else 0
+            topic = self.by_name.get(name)
+            if topic is not None:
+                has_topics = True
+                digest.update(_PART.pack(topic.topic_id.bytes, len(topic.partitions)))
+        return int.from_bytes(digest.digest(), "big", signed=True) if has_topics else 0
 
 
 @lru_cache(maxsize=REGEXES_MAX)

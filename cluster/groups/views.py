@@ -15,7 +15,7 @@ class ConsumerMemberView(NamedTuple):
 
 
 class ConsumerGroupView(NamedTuple):
-    """A KIP-848 group. state: with Kafka's name."""
+    """A KIP-848 group as ConsumerGroupDescribe shows it, with Kafka's name for its state."""
 
     group_id: str
     state: str
@@ -25,7 +25,7 @@ class ConsumerGroupView(NamedTuple):
     members: tuple[ConsumerMemberView, ...]
 
 
-def consumer_described(coordinator: Coordinator, group_id: str, default_assignor: str) -> ConsumerGroupView | None:
+def describe_consumer_group(coordinator: Coordinator, group_id: str, default_assignor: str) -> ConsumerGroupView | None:
     """Return the committed state of a KIP-848 group, or None if the group is not one."""
     group = coordinator.groups.consumer.groups.get(group_id)
     if group is None:
@@ -37,7 +37,10 @@ def consumer_described(coordinator: Coordinator, group_id: str, default_assignor
         state.epoch,
         state.assignment_epoch,
         state.assignor(default_assignor),
-        tuple(ConsumerMemberView(each, state.targets.get(each.member_id, NOTHING)) for each in state.members.values()),
+        tuple(
+            ConsumerMemberView(member, state.targets.get(member.member_id, NOTHING))
+            for member in state.members.values()
+        ),
     )
 
 

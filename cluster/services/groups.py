@@ -30,16 +30,16 @@ from ottla.cluster.groups.requests import (
     Commit,
     ConsumerHeartbeat,
     Delete,
-    DeletePositions,
+    DeleteOffsets,
     Heartbeat,
     Join,
     Leave,
-    MemberAbsent,
+    MemberDisconnected,
     Sync,
 )
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.settings_source import GroupSettingsSource
-from ottla.cluster.groups.views import ConsumerGroupView, consumer_described, described, listed
+from ottla.cluster.groups.views import ConsumerGroupView, describe_consumer_group, described, listed
 from ottla.cluster.security.audit.events import AuditKind
 from ottla.cluster.security.authorization.authorizer import Authorizer
 from ottla.cluster.security.authorization.requirements import GROUP, TOPIC
@@ -168,7 +168,7 @@ class GroupService:
     def absent(self, disconnection: Disconnection) -> None:
         """Tell the coordinator that a member's connection broke, if this node is the coordinator."""
         with suppress(NotCoordinatorError):
-            self._coordinators.shard(disconnection.group_id).submit_event(MemberAbsent(disconnection))
+            self._coordinators.shard(disconnection.group_id).submit_event(MemberDisconnected(disconnection))
 
     async def watch_member(
         self, caller: Caller, group_id: str, member_id: str, call: Callable[[], Awaitable[object]]
@@ -344,14 +344,14 @@ class GroupService:
         self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         default = self._settings.current().consumer_assignors[0]
-        return consumer_described(coordinator, group_id, default) or self.describe(caller, group_id)
+        return describe_consumer_group(coordinator, group_id, default) or self.describe(caller, group_id)
 
     def describe_consumer(self, caller: Caller, group_id: str) -> ConsumerGroupView:
         """Return the state of a KIP-848 group. Raises GroupIdNotFoundError."""
         self._authorize(caller, "DescribeGroups", group_id)
         coordinator = self._coordinators.shard(group_id).require_loaded()
         default = self._settings.current().consumer_assignors[0]
-        view = consumer_described(coordinator, group_id, default)
+        view = describe_consumer_group(coordinator, group_id, default)
         if view is None:
             raise GroupIdNotFoundError(f"Group {group_id} is not a consumer group.")
         return view
@@ -398,7 +398,7 @@ class GroupService:
             part = deletable[first : first + ITEMS_PER_STEP]
             names = ", ".join(f"{topic}-{partition}" for topic, partition in part)
             with self.audit.changing(AuditKind.OFFSETS_DELETED, caller, group_id, names):
-                await shard.call(DeletePositions(group_id, part))
+                await shard.call(DeleteOffsets(group_id, part))
         return errors
 
 

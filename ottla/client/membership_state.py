@@ -12,7 +12,7 @@ import msgspec
 from ottla.client.records import TopicPartition
 from ottla.v1 import groups_pb2 as pb
 
-JOINING, LEAVING, LEAVING_FOR_A_WHILE = 0, -1, -2
+JOINING, LEAVING, LEAVING_STATIC = 0, -1, -2
 INT32_MAX = 2**31 - 1
 NO_TOPIC = "^$"
 """A regular expression that matches no topic, for a member that subscribes to a pattern before a topic matches it."""
@@ -129,7 +129,7 @@ class MembershipState:
             group_id=settings.group_id,
             member_id=member_id,
             # The coordinator keeps the partitions of a static member until it returns or its session times out.
-            member_epoch=LEAVING if settings.instance_id is None else LEAVING_FOR_A_WHILE,
+            member_epoch=LEAVING if settings.instance_id is None else LEAVING_STATIC,
             group_instance_id=settings.instance_id,
         )
 

@@ -60,9 +60,6 @@ TRANSITIONS = {
 class ClassicGroup(Roster):
     """A group with the classic protocol, which moves from one generation to the next.
 
-    state_since_wall_ms: for the expiry of offsets.
-    subscribed: the topics of all members, None if unknown.
-
     Deadlines are monotonic milliseconds, or None if there is none.
     """
 
@@ -70,28 +67,33 @@ class ClassicGroup(Roster):
     generation: int = 0
     protocol: str | None = None
     subscribed: frozenset[str] | None = None
+    """The topics of all members, or None if they are unknown."""
     state_since_wall_ms: int = -1
+    """The time of the last state change. The retention of an empty group's offsets counts from it."""
     join_deadline_ms: int | None = None
     initial_until_ms: int | None = None
+    """How far new members may extend the initial delay of a group that was empty."""
     sync_deadline_ms: int | None = None
-    assignment_is_being_kept: bool = False
+    is_storing_assignment: bool = False
 
     @classmethod
     def restored(cls, group_id: str, value: GroupMetadataValue, now_ms: int) -> "ClassicGroup":
         """Restore a stored generation. Its members get a full session timeout to send a heartbeat."""
         members = {
-            each.member_id: ClassicMember(
-                each.member_id,
-                each.group_instance_id,
-                each.client_id,
-                each.client_host,
-                each.session_timeout,
-                each.rebalance_timeout if each.rebalance_timeout >= 0 else each.session_timeout,
-                ((value.protocol or NO_PROTOCOL, each.subscription),),
-                each.assignment,
-                session_deadline_ms=now_ms + each.session_timeout,
+            member.member_id: ClassicMember(
+                member_id=member.member_id,
+                instance_id=member.group_instance_id,
+                client_id=member.client_id,
+                client_host=member.client_host,
+                session_timeout_ms=member.session_timeout,
+                rebalance_timeout_ms=(
+                    member.rebalance_timeout if member.rebalance_timeout >= 0 else member.session_timeout
+                ),
+                protocols=((value.protocol or NO_PROTOCOL, member.subscription),),
+                assignment=member.assignment,
+                session_deadline_ms=now_ms + member.session_timeout,
             )
-            for each in value.members
+            for member in value.members
         }
         protocol_type = value.protocol_type or None
         return cls(
@@ -102,7 +104,7 @@ class ClassicGroup(Roster):
             state=ClassicGroupState.STABLE if value.members else ClassicGroupState.EMPTY,
             generation=value.generation,
             protocol=value.protocol,
-            subscribed=subscribed_topics(protocol_type, (each.subscription for each in value.members)),
+            subscribed=subscribed_topics(protocol_type, (member.subscription for member in value.members)),
             state_since_wall_ms=value.current_state_timestamp,
         )
 
@@ -119,21 +121,21 @@ class ClassicGroup(Roster):
                 current_state_timestamp=wall_ms,
                 members=tuple(
                     MemberMetadata(
-                        member_id=each.member_id,
-                        group_instance_id=each.instance_id,
-                        client_id=each.client_id,
-                        client_host=each.client_host,
-                        rebalance_timeout=each.rebalance_timeout_ms,
-                        session_timeout=each.session_timeout_ms,
-                        subscription=each.metadata(protocol),
-                        assignment=assignments.get(each.member_id, b""),
+                        member_id=member.member_id,
+                        group_instance_id=member.instance_id,
+                        client_id=member.client_id,
+                        client_host=member.client_host,
+                        rebalance_timeout=member.rebalance_timeout_ms,
+                        session_timeout=member.session_timeout_ms,
+                        subscription=member.metadata(protocol),
+                        assignment=assignments.get(member.member_id, b""),
                     )
-                    for each in self.members.values()
+                    for member in self.members.values()
                 ),
             ),
         )
 
-    def _become(self, state: ClassicGroupState, wall_ms: int) -> None:
+    def _transition_to(self, state: ClassicGroupState, wall_ms: int) -> None:
         assert state in TRANSITIONS[self.state], (self.group_id, self.state, state)
         self.state = state
         self.state_since_wall_ms = wall_ms
@@ -141,7 +143,7 @@ class ClassicGroup(Roster):
     def rebalance(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
         """Start or continue a rebalance because a member has joined or rejoined."""
         if self.state is ClassicGroupState.PREPARING_REBALANCE:
-            return self._one_more_joined(settings, now)
+            return self._extend_initial_delay(settings, now)
         return self.prepare(settings, now)
 
     def prepare(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
@@ -151,7 +153,7 @@ class ClassicGroup(Roster):
             step = self._fail_syncs(RebalanceInProgressError("the group is rebalancing again"))
             self.set_assignments(dict.fromkeys(self.members, b""))
         was_empty = self.state is ClassicGroupState.EMPTY
-        self._become(ClassicGroupState.PREPARING_REBALANCE, now.wall_ms)
+        self._transition_to(ClassicGroupState.PREPARING_REBALANCE, now.wall_ms)
         self.sync_deadline_ms = None
         for member in self.members.values():
             member.end_generation()
@@ -167,7 +169,7 @@ class ClassicGroup(Roster):
             return self._complete_if_all_joined(now).after(step)
         return step
 
-    def _one_more_joined(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
+    def _extend_initial_delay(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
         """Extend the initial delay of a new group, so that more members can join."""
         if self.initial_until_ms is not None:
             delay = min(settings.initial_rebalance_delay_ms, max(self.initial_until_ms - now.now_ms, 0))
@@ -185,24 +187,24 @@ class ClassicGroup(Roster):
     def _complete(self, now: Timestamps) -> GroupStep:
         """End the join phase and start a new generation with the members that have joined."""
         self.initial_until_ms = None
-        absent = [each for each in self.members.values() if each.joining is None]
+        absent = [member for member in self.members.values() if member.joining is None]
         for member in absent:
             # A static member is kept until its session expires.
             if member.instance_id is None:
                 self.remove(member.member_id)
         self.elect_joined()
-        if self.members and all(each.joining is None for each in self.members.values()):
+        if self.members and all(member.joining is None for member in self.members.values()):
             self.join_deadline_ms = now.now_ms + self.rebalance_timeout_ms
             return GroupStep()
         self.join_deadline_ms = None
         self.generation += 1
-        self.assignment_is_being_kept = False
+        self.is_storing_assignment = False
         if not self.members:
             self.protocol, self.subscribed = None, frozenset()
-            self._become(ClassicGroupState.EMPTY, now.wall_ms)
+            self._transition_to(ClassicGroupState.EMPTY, now.wall_ms)
             return GroupStep(records=[self.record({}, now.wall_ms)])
-        self.agree()
-        self._become(ClassicGroupState.COMPLETING_REBALANCE, now.wall_ms)
+        self.choose_protocol()
+        self._transition_to(ClassicGroupState.COMPLETING_REBALANCE, now.wall_ms)
         self.sync_deadline_ms = now.now_ms + self.rebalance_timeout_ms
         step = GroupStep()
         for member in self.members.values():
@@ -211,11 +213,11 @@ class ClassicGroup(Roster):
                 step.answer(pending_reply, self.joined(member))
         return step
 
-    def agree(self) -> str:
+    def choose_protocol(self) -> str:
         """Select the protocol that all members support, and return it."""
         self.protocol = protocol = self.select_protocol()
         self.subscribed = subscribed_topics(
-            self.protocol_type, (each.metadata(protocol) for each in self.members.values())
+            self.protocol_type, (member.metadata(protocol) for member in self.members.values())
         )
         return protocol
 
@@ -239,11 +241,11 @@ class ClassicGroup(Roster):
             protocol_type=self.protocol_type, protocol_name=self.protocol, assignment=member.assignment
         )
 
-    def assign(self, wanted: Mapping[str, bytes], now: Timestamps) -> GroupStep:
+    def assign(self, proposed: Mapping[str, bytes], now: Timestamps) -> GroupStep:
         """Store the leader's assignment, then send it to the members."""
         generation = self.generation
-        assignments = {member_id: wanted.get(member_id, b"") for member_id in self.members}
-        self.assignment_is_being_kept = True
+        assignments = {member_id: proposed.get(member_id, b"") for member_id in self.members}
+        self.is_storing_assignment = True
 
         def current() -> bool:
             return self.state is ClassicGroupState.COMPLETING_REBALANCE and self.generation == generation
@@ -251,16 +253,16 @@ class ClassicGroup(Roster):
         def on_commit() -> GroupStep:
             if not current():
                 return GroupStep()
-            self.assignment_is_being_kept = False
+            self.is_storing_assignment = False
             self.set_assignments(assignments)
-            self._become(ClassicGroupState.STABLE, now.wall_ms)
+            self._transition_to(ClassicGroupState.STABLE, now.wall_ms)
             return self._answer_syncs()
 
         def on_failure(error: OttlaError) -> GroupStep:
             if not current():
                 return GroupStep()
-            self.assignment_is_being_kept = False
-            return self._fail_syncs(_of_the_log(error))
+            self.is_storing_assignment = False
+            return self._fail_syncs(_append_error_for_members(error))
 
         record = self.record(assignments, now.wall_ms)
         return GroupStep(records=[record], on_commit=on_commit, on_failure=on_failure)
@@ -309,32 +311,32 @@ class ClassicGroup(Roster):
             return self._complete_if_all_joined(now).after(step)
         return step
 
-    def absent(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
+    def shorten_session(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
         """Shorten a member's session because its connection broke. Static members are expected back (KIP-345)."""
         if disconnection.member_id in self.pending:
             self.expect(disconnection.member_id, now_ms + RECONNECT_MS)
         member = self.members.get(disconnection.member_id)
         if member is None or member.instance_id is not None:
             return GroupStep()
-        return member.absent(disconnection, now_ms)
+        return member.shorten_session(disconnection, now_ms)
 
     def expire(self, settings: GroupSettings, now: Timestamps) -> GroupStep:
         """Remove members whose session has expired, and end join and sync phases that took too long."""
         now_ms = now.now_ms
-        for member_id in [each for each, until in self.pending.items() if until <= now_ms]:
+        for member_id in [pending_id for pending_id, until in self.pending.items() if until <= now_ms]:
             self.forget(member_id)
-        silent = [
-            each.member_id
-            for each in self.members.values()
-            if each.session_deadline_ms <= now_ms and not each.is_excused
+        expired = [
+            member.member_id
+            for member in self.members.values()
+            if member.session_deadline_ms <= now_ms and not member.is_excused
         ]
         if self.sync_deadline_ms is not None and self.sync_deadline_ms <= now_ms:
             # A member that sends heartbeats but never fetches its assignment leaves its partitions without a reader.
             self.sync_deadline_ms = None
-            idle = (each.member_id for each in self.members.values() if each.must_sync)
-            silent += [each for each in idle if each not in silent]
-        if silent:
-            return self.leave(silent, settings, now)
+            idle = (member.member_id for member in self.members.values() if member.must_sync)
+            expired += [idle_id for idle_id in idle if idle_id not in expired]
+        if expired:
+            return self.leave(expired, settings, now)
         if self.state is ClassicGroupState.PREPARING_REBALANCE:
             if self.join_deadline_ms is not None and self.join_deadline_ms <= now_ms:
                 return self._complete(now)
@@ -344,13 +346,15 @@ class ClassicGroup(Roster):
     @property
     def next_deadline_ms(self) -> int | None:
         """Return when `expire` must be called next, or None if no timeout is pending."""
-        times = [each.session_deadline_ms for each in self.members.values() if not each.is_excused]
+        times = [member.session_deadline_ms for member in self.members.values() if not member.is_excused]
         times += self.pending.values()
-        times += [each for each in (self.join_deadline_ms, self.sync_deadline_ms) if each is not None]
+        times += [
+            deadline_ms for deadline_ms in (self.join_deadline_ms, self.sync_deadline_ms) if deadline_ms is not None
+        ]
         return min(times, default=None)
 
 
-def _of_the_log(error: OttlaError) -> OttlaError:
+def _append_error_for_members(error: OttlaError) -> OttlaError:
     """Convert an append error to one that makes members find the coordinator again, retry, or give up."""
     if isinstance(error, NotCoordinatorError | StateTooLargeError):
         return error

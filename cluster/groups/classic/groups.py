@@ -30,10 +30,10 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 class ClassicGroups:
     """The `GroupKind` of classic groups. It also answers for ids that no kind holds, which may have offsets."""
 
-    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
+    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
         self.groups: dict[str, ClassicGroup] = {}
-        self._conditions = conditions
-        self._members = ClassicMembers(conditions, rng)
+        self._context = context
+        self._members = ClassicMembers(context, rng)
 
     def owns_key(self, key: Key) -> bool:
         """Return whether the key is that of a classic group."""
@@ -54,7 +54,7 @@ class ClassicGroups:
         for group in self.groups.values():
             if group.state is ClassicGroupState.STABLE and group.leader_id is None:
                 # It was a KIP-848 group, and its members have not rejoined yet.
-                group.prepare(self._conditions.settings, now)
+                group.prepare(self._context.settings, now)
 
     def join(
         self,
@@ -180,12 +180,12 @@ class ClassicGroups:
     def expire(self, group_id: str, now: Timestamps) -> GroupStep:
         """Process a group's timeouts that are due."""
         group = self.groups.get(group_id)
-        return group.expire(self._conditions.settings, now) if group is not None else GroupStep()
+        return group.expire(self._context.settings, now) if group is not None else GroupStep()
 
     def member_disconnected(self, disconnection: Disconnection, now: Timestamps) -> GroupStep:
         """Shorten a member's session because its connection broke."""
         group = self.groups.get(disconnection.group_id)
-        return group.absent(disconnection, now.now_ms) if group is not None else GroupStep()
+        return group.shorten_session(disconnection, now.now_ms) if group is not None else GroupStep()
 
     def next_deadline_ms(self, group_id: str) -> int | None:
         """Return when `expire` must be called for a group."""

@@ -15,11 +15,7 @@ from ottla.wire.messages.sync_group import SyncGroupResponse
 
 
 class ClassicMember(msgspec.Struct):
-    """A member with the values from its requests.
-
-    session_deadline_ms: when its session expires. joining, syncing: its unanswered requests. must_sync: whether it has
-    yet to fetch its assignment.
-    """
+    """A member with the values from its requests."""
 
     member_id: str
     instance_id: str | None
@@ -31,9 +27,12 @@ class ClassicMember(msgspec.Struct):
     assignment: bytes = b""
     session_deadline_ms: int = 0
     joining: PendingReply[JoinGroupResponse] | None = None
+    """Its unanswered JoinGroup request."""
     syncing: PendingReply[SyncGroupResponse] | None = None
+    """Its unanswered SyncGroup request."""
     is_new: bool = False
     must_sync: bool = False
+    """Whether it has yet to fetch its assignment."""
 
     def metadata(self, protocol: str) -> bytes:
         """Return the member's metadata for a protocol."""
@@ -50,7 +49,7 @@ class ClassicMember(msgspec.Struct):
 
     def renew(self, request: JoinGroupRequest, now_ms: int) -> None:
         """Update the member from a new JoinGroup request."""
-        self.protocols = tuple((each.name, each.metadata) for each in request.protocols)
+        self.protocols = tuple((protocol.name, protocol.metadata) for protocol in request.protocols)
         self.session_timeout_ms = request.session_timeout_ms
         self.rebalance_timeout_ms = rebalance_timeout_ms(request)
         self.renew_session(now_ms)
@@ -64,8 +63,8 @@ class ClassicMember(msgspec.Struct):
         """Wait for the next generation. An earlier waiting request of the same member is refused."""
         step = GroupStep()
         if self.joining is not None:
-            again = RebalanceInProgressError(f"member {self.member_id} has joined again")
-            step.answer(self.joining, again)
+            error = RebalanceInProgressError(f"member {self.member_id} has joined again")
+            step.answer(self.joining, error)
         self.joining = pending_reply
         return step
 
@@ -89,8 +88,8 @@ class ClassicMember(msgspec.Struct):
         """Wait for the assignment. An earlier waiting request of the same member is refused."""
         step = GroupStep()
         if self.syncing is not None:
-            again = RebalanceInProgressError(f"member {self.member_id} has asked again")
-            step.answer(self.syncing, again)
+            error = RebalanceInProgressError(f"member {self.member_id} has asked again")
+            step.answer(self.syncing, error)
         self.syncing = pending_reply
         return step
 
@@ -109,7 +108,7 @@ class ClassicMember(msgspec.Struct):
         self.joining = self.syncing = None
         return step
 
-    def absent(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
+    def shorten_session(self, disconnection: Disconnection, now_ms: int) -> GroupStep:
         """Shorten the session because the member's connection broke."""
         until_ms = now_ms + disconnection.max_wait_ms(self.session_timeout_ms)
         if self.joining is None:
@@ -117,11 +116,11 @@ class ClassicMember(msgspec.Struct):
         self.session_deadline_ms = until_ms
         self.must_sync = self.must_sync or self.syncing is not None
         # The answers cannot be delivered: if the member returns, it must ask again.
-        gone = RebalanceInProgressError(f"the connection of member {self.member_id} broke")
-        return self.refuse(gone)
+        error = RebalanceInProgressError(f"the connection of member {self.member_id} broke")
+        return self.refuse(error)
 
 
 def rebalance_timeout_ms(request: JoinGroupRequest) -> int:
     """Return the rebalance timeout; version 0 of the request has none and uses the session timeout."""
-    asked = request.rebalance_timeout_ms
-    return asked if asked >= 0 else request.session_timeout_ms
+    timeout_ms = request.rebalance_timeout_ms
+    return timeout_ms if timeout_ms >= 0 else request.session_timeout_ms

@@ -33,8 +33,8 @@ NEW_MEMBER_JOIN_TIMEOUT_MS = 5 * 60 * 1000
 class ClassicMembers:
     """Checks the members' requests and passes them to their group. Refusals are raised as CoordinatorError."""
 
-    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
-        self._conditions = conditions
+    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
+        self._context = context
         self._rng = rng
 
     def join(
@@ -46,7 +46,7 @@ class ClassicMembers:
         now: Timestamps,
     ) -> GroupStep:
         """Add a member, or let one rejoin for the next generation."""
-        names = [each.name for each in request.protocols]
+        names = [protocol.name for protocol in request.protocols]
         if not group.supports(request.protocol_type, names):
             raise InconsistentGroupProtocolError(
                 f"group {group.group_id} does not support {request.protocol_type!r} with any of {names}"
@@ -61,7 +61,7 @@ class ClassicMembers:
 
     def _check_size(self, group: ClassicGroup, request: JoinGroupRequest) -> None:
         known = request.member_id in group.members or request.group_instance_id in group.static
-        max_size = self._conditions.settings.max_size
+        max_size = self._context.settings.max_size
         if not known and len(group.members) >= max_size:
             raise GroupMaxSizeReachedError(
                 f"group {group.group_id} has {len(group.members)} members; group.max.size={max_size}"
@@ -95,19 +95,19 @@ class ClassicMembers:
         now: Timestamps,
     ) -> GroupStep:
         member = ClassicMember(
-            member_id,
-            request.group_instance_id,
-            caller.client_id,
-            caller.host,
-            request.session_timeout_ms,
-            rebalance_timeout_ms(request),
-            tuple((each.name, each.metadata) for each in request.protocols),
+            member_id=member_id,
+            instance_id=request.group_instance_id,
+            client_id=caller.client_id,
+            client_host=caller.host,
+            session_timeout_ms=request.session_timeout_ms,
+            rebalance_timeout_ms=rebalance_timeout_ms(request),
+            protocols=tuple((protocol.name, protocol.metadata) for protocol in request.protocols),
             session_deadline_ms=now.now_ms + NEW_MEMBER_JOIN_TIMEOUT_MS,
             joining=pending_reply,
             is_new=True,
         )
         group.add(member, request.protocol_type)
-        return group.rebalance(self._conditions.settings, now)
+        return group.rebalance(self._context.settings, now)
 
     def _replace_static(
         self,
@@ -123,20 +123,20 @@ class ClassicMembers:
         old = group.members[group.static[instance_id]]
         fenced = FencedInstanceIdError(f"another process has joined as {instance_id}")
         before = old.refuse(fenced)
-        wanted = _wants(group, old)
-        led = group.leader_id == old.member_id
+        old_subscription = _subscription_of(group, old)
+        was_leader = group.leader_id == old.member_id
         member = group.replace_static(instance_id, member_id, caller)
         member.renew(request, now.now_ms)
         same = group.state is ClassicGroupState.STABLE and group.select_protocol() == group.protocol
-        if same and _wants(group, member) == wanted:
+        if same and _subscription_of(group, member) == old_subscription:
             # Nothing changes for the other members, and a leader learns that it need not assign (KIP-814). The answer
             # waits until the log has the new id: otherwise the next coordinator might fence the new process.
-            assignments = {each.member_id: each.assignment for each in group.members.values()}
+            assignments = {peer.member_id: peer.assignment for peer in group.members.values()}
             step = GroupStep(records=[group.record(assignments, now.wall_ms)])
-            step.answer(pending_reply, group.joined(member, skip_assignment=led))
+            step.answer(pending_reply, group.joined(member, skip_assignment=was_leader))
         else:
             member.join(pending_reply)
-            step = group.rebalance(self._conditions.settings, now)
+            step = group.rebalance(self._context.settings, now)
         return step.after(before)
 
     def _join_known(
@@ -147,7 +147,7 @@ class ClassicMembers:
         pending_reply: PendingReply[JoinGroupResponse],
         now: Timestamps,
     ) -> GroupStep:
-        same = member.protocols == tuple((each.name, each.metadata) for each in request.protocols)
+        same = member.protocols == tuple((protocol.name, protocol.metadata) for protocol in request.protocols)
         leads = group.leader_id == member.member_id
         settled = group.state is ClassicGroupState.COMPLETING_REBALANCE or (
             group.state is ClassicGroupState.STABLE and not leads
@@ -159,8 +159,8 @@ class ClassicMembers:
         if group.state in (ClassicGroupState.EMPTY, ClassicGroupState.DEAD):
             raise _unknown(group, member.member_id)
         member.renew(request, now.now_ms)
-        twice = member.join(pending_reply)
-        return group.rebalance(self._conditions.settings, now).after(twice)
+        superseded = member.join(pending_reply)
+        return group.rebalance(self._context.settings, now).after(superseded)
 
     def sync(
         self,
@@ -192,12 +192,12 @@ class ClassicMembers:
         now: Timestamps,
     ) -> GroupStep:
         member.sync(now.now_ms)
-        twice = member.await_assignment(pending_reply)
-        if member.member_id != group.leader_id or group.assignment_is_being_kept:
-            return twice
-        wanted = {each.member_id: each.assignment for each in request.assignments}
-        step = group.assign(wanted, now)
-        assert not twice.answers, "a leader that syncs twice waits for the log"
+        superseded = member.await_assignment(pending_reply)
+        if member.member_id != group.leader_id or group.is_storing_assignment:
+            return superseded
+        assignments = {entry.member_id: entry.assignment for entry in request.assignments}
+        step = group.assign(assignments, now)
+        assert not superseded.answers, "a leader that syncs twice waits for the log"
         return step
 
     def heartbeat(
@@ -225,28 +225,30 @@ class ClassicMembers:
         now: Timestamps,
     ) -> GroupStep:
         """Remove members, at their own or an administrator's request."""
-        many = bool(request.members) or not request.member_id
-        wanted = request.members if many else (MemberIdentity(member_id=request.member_id),)
+        is_batched = bool(request.members) or not request.member_id
+        identities = request.members if is_batched else (MemberIdentity(member_id=request.member_id),)
         results: list[MemberResponse] = []
         leaving: list[str] = []
         pending = False
-        for each in wanted:
+        for identity in identities:
             code = ErrorCode.NONE
-            if each.group_instance_id is None and each.member_id in group.pending:
-                group.forget(each.member_id)
+            if identity.group_instance_id is None and identity.member_id in group.pending:
+                group.forget(identity.member_id)
                 pending = True
             else:
                 try:
-                    leaving.append(self._leaving(group, each))
+                    leaving.append(self._leaving(group, identity))
                 except OttlaError as error:
                     code = error.code
             results.append(
-                MemberResponse(member_id=each.member_id, group_instance_id=each.group_instance_id, error_code=code)
+                MemberResponse(
+                    member_id=identity.member_id, group_instance_id=identity.group_instance_id, error_code=code
+                )
             )
         step = GroupStep()
         if leaving or pending:
-            step = group.leave(leaving, self._conditions.settings, now)
-        if many:
+            step = group.leave(leaving, self._context.settings, now)
+        if is_batched:
             return step.answer(pending_reply, LeaveGroupResponse(members=tuple(results)))
         return step.answer(pending_reply, LeaveGroupResponse(error_code=results[0].error_code))
 
@@ -289,14 +291,14 @@ class ClassicMembers:
         return member
 
 
-def _wants(group: ClassicGroup, member: ClassicMember) -> object:
+def _subscription_of(group: ClassicGroup, member: ClassicMember) -> object:
     """Return the part of the member's metadata whose change requires a new assignment.
 
     For consumers, this is the list of topics. Owned partitions do not count, because a restarted consumer has none.
     """
-    said = member.metadata(group.protocol or "")
-    topics = subscribed_topics(group.protocol_type, (said,))
-    return said if topics is None else topics
+    metadata = member.metadata(group.protocol or "")
+    topics = subscribed_topics(group.protocol_type, (metadata,))
+    return metadata if topics is None else topics
 
 
 def _check_generation(group: ClassicGroup, generation: int) -> None:

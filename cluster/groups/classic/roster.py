@@ -11,23 +11,21 @@ from ottla.wire.messages.join_group import JoinGroupResponseMember
 
 
 class Roster(msgspec.Struct):
-    """Holds the members of a group, their leader and their common protocol.
-
-    static: instance id -> member id.
-    pending: member ids that were assigned but have not joined yet -> when they expire.
-    """
+    """Holds the members of a group, their leader and their common protocol."""
 
     group_id: str
     protocol_type: str | None = None
     leader_id: str | None = None
     members: dict[str, ClassicMember] = msgspec.field(default_factory=dict)
     static: dict[str, str] = msgspec.field(default_factory=dict)
+    """The member id of each instance id."""
     pending: dict[str, int] = msgspec.field(default_factory=dict)
+    """When each member id expires that was handed out but has not joined yet (KIP-394)."""
 
     def __post_init__(self) -> None:
-        for member_id, each in self.members.items():
-            if each.instance_id is not None:
-                self.static[each.instance_id] = member_id
+        for member_id, member in self.members.items():
+            if member.instance_id is not None:
+                self.static[member.instance_id] = member_id
 
     def expect(self, member_id: str, until_ms: int) -> None:
         """Reserve a member id until a deadline."""
@@ -75,7 +73,7 @@ class Roster(msgspec.Struct):
         leader = self.members.get(self.leader_id or "")
         if leader is not None and leader.joining is not None:
             return
-        joined = (each.member_id for each in self.members.values() if each.joining is not None)
+        joined = (member.member_id for member in self.members.values() if member.joining is not None)
         self.leader_id = next(joined, self.leader_id if leader is not None else None)
 
     def supports(self, protocol_type: str, protocols: Iterable[str]) -> bool:
@@ -88,8 +86,8 @@ class Roster(msgspec.Struct):
         return bool(self._shared() & set(names))
 
     def _shared(self) -> set[str]:
-        found = [{name for name, _ in member.protocols} for member in self.members.values()]
-        return set.intersection(*found) if found else set()
+        supported = [{name for name, _ in member.protocols} for member in self.members.values()]
+        return set.intersection(*supported) if supported else set()
 
     def select_protocol(self) -> str:
         """Return the protocol with the most votes: each member votes for its first one that all members support."""
@@ -108,13 +106,13 @@ class Roster(msgspec.Struct):
     @property
     def rebalance_timeout_ms(self) -> int:
         """Return the longest rebalance timeout of all members."""
-        return max((each.rebalance_timeout_ms for each in self.members.values()), default=0)
+        return max((member.rebalance_timeout_ms for member in self.members.values()), default=0)
 
     def described(self, protocol: str) -> tuple[JoinGroupResponseMember, ...]:
         """Return the members' metadata for the leader."""
         return tuple(
             JoinGroupResponseMember(
-                member_id=each.member_id, group_instance_id=each.instance_id, metadata=each.metadata(protocol)
+                member_id=member.member_id, group_instance_id=member.instance_id, metadata=member.metadata(protocol)
             )
-            for each in self.members.values()
+            for member in self.members.values()
         )

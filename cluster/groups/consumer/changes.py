@@ -88,8 +88,8 @@ def no_member(group_id: str, member_id: str) -> list[GroupRecord]:
 def no_group(group_id: str, state: ConsumerGroupState) -> list[GroupRecord]:
     """Return the tombstones of a whole group."""
     members = dict.fromkeys([*state.members, *state.targets])
-    records = [record for each in members for record in no_member(group_id, each)]
-    records += [no_regex(group_id, each) for each in state.regexes]
+    records = [record for member_id in members for record in no_member(group_id, member_id)]
+    records += [no_regex(group_id, expression) for expression in state.regexes]
     records.append(GroupRecord(r.ConsumerGroupTargetAssignmentMetadataKey(group=group_id), None))
     records.append(GroupRecord(r.ConsumerGroupMetadataKey(group=group_id), None))
     return records

@@ -5,7 +5,7 @@ from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.reconciliation import (
     JOINING,
     LEAVING,
-    LEAVING_FOR_A_WHILE,
+    LEAVING_STATIC,
     AssignedPartition,
     Assignment,
     ConsumerMember,
@@ -35,16 +35,16 @@ def check_request(request: ConsumerGroupHeartbeatRequest, caller: MemberClient, 
     for name in ("instance_id", "rack_id"):
         if getattr(request, name) == "":
             raise InvalidGroupRequestError(f"{name} is empty: leave it out instead")
-    if epoch < LEAVING_FOR_A_WHILE:
+    if epoch < LEAVING_STATIC:
         raise InvalidGroupRequestError(f"member epoch {epoch} is invalid")
     if not request.member_id and (epoch != JOINING or caller.makes_member_id):
         raise InvalidGroupRequestError("a member needs an id")
-    if epoch == LEAVING_FOR_A_WHILE and request.instance_id is None:
+    if epoch == LEAVING_STATIC and request.instance_id is None:
         raise InvalidGroupRequestError("only a static member can leave for a while")
     if epoch == JOINING:
         _check_first(request)
     if request.server_assignor is not None:
-        offered = [each for each in settings.consumer_assignors if each in ASSIGNORS]
+        offered = [assignor for assignor in settings.consumer_assignors if assignor in ASSIGNORS]
         if request.server_assignor not in offered:
             raise UnsupportedAssignorError(
                 f"there is no assignor {request.server_assignor!r}; there is {', '.join(offered)}"
@@ -96,8 +96,8 @@ def _static(group: ConsumerGroup, instance_id: str, request: ConsumerGroupHeartb
     member = state.members[current_id]
     if request.member_epoch == JOINING:
         # The same process may join again because its first answer was lost.
-        may_go = member.epoch == LEAVING_FOR_A_WHILE or member.classic is not None
-        if current_id != request.member_id and not may_go:
+        is_replaceable = member.epoch == LEAVING_STATIC or member.classic is not None
+        if current_id != request.member_id and not is_replaceable:
             raise UnreleasedInstanceIdError(
                 f"static member {instance_id} of group {group.group_id} is {current_id}, which has not left"
             )
@@ -111,7 +111,7 @@ def _static(group: ConsumerGroup, instance_id: str, request: ConsumerGroupHeartb
 def _check_epoch(member: ConsumerMember, epoch: int, owned: Assignment | None) -> None:
     if epoch == member.epoch:
         return
-    lost_an_answer = epoch == member.previous_epoch and owned is not None and owned <= member.has
+    lost_an_answer = epoch == member.previous_epoch and owned is not None and owned <= member.owned
     if epoch > member.epoch or not lost_an_answer:
         raise FencedMemberEpochError(
             f"member {member.member_id} is at epoch {member.epoch}, the request at {epoch}: "
@@ -173,4 +173,4 @@ def _unknown(group: ConsumerGroup, member_id: str) -> UnknownMemberIdError:
     return UnknownMemberIdError(f"group {group.group_id} has no member {member_id!r}")
 
 
-assert LEAVING_FOR_A_WHILE < LEAVING < JOINING
+assert LEAVING_STATIC < LEAVING < JOINING

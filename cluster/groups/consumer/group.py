@@ -59,12 +59,12 @@ class Successor(Protocol):
 class ConsumerGroup:
     """Holds the members of a group with their target and current assignments."""
 
-    def __init__(self, group_id: str, conditions: CoordinatorContext, successor: Successor) -> None:
+    def __init__(self, group_id: str, context: CoordinatorContext, successor: Successor) -> None:
         self.group_id = group_id
         self.current = ConsumerGroupState()
         self.committed = ConsumerGroupState()
         self.sessions = Sessions()
-        self._conditions = conditions
+        self._context = context
         self._successor = successor
         self._pending: list[GroupStep] = []
         self._emitted: list[GroupRecord] = []
@@ -116,11 +116,11 @@ class ConsumerGroup:
         self._pending.remove(step)
         self.current = self.committed.copy()
         self._checked_topics = None
-        for each in self._pending:
-            self.current.replay_all(each.records)
-        for member_id in self.sessions.all_moving():
+        for pending in self._pending:
+            self.current.replay_all(pending.records)
+        for member_id in self.sessions.all_rebalancing():
             if self._has_nothing_to_revoke(member_id):
-                self.sessions.has_moved(member_id)
+                self.sessions.cancel_rebalance_timeout(member_id)
         return GroupStep()
 
     def _has_nothing_to_revoke(self, member_id: str) -> bool:
@@ -137,36 +137,36 @@ class ConsumerGroup:
 
     def times_of(self, member: ConsumerMember) -> ConsumerTimes:
         """Return the heartbeat interval and the session timeout of a member with this protocol."""
-        times = self._conditions.settings.consumer_times(self.group_id)
+        times = self._context.settings.consumer_times(self.group_id)
         return member.own_times or times_of(member, times)
 
-    def absent(self, disconnection: Disconnection, now: Timestamps) -> None:
+    def shorten_session(self, disconnection: Disconnection, now: Timestamps) -> None:
         """Shorten a member's session because its connection broke, unless it is static."""
         member = self.current.members.get(disconnection.member_id)
         if member is None or member.instance_id is not None:
             return
-        times = member.own_times or self._conditions.settings.consumer_times(self.group_id)
+        times = member.own_times or self._context.settings.consumer_times(self.group_id)
         if member.classic is None:
             # The coordinator determines this member's heartbeat interval.
             with_interval = disconnection._replace(interval_ms=times.heartbeat_interval_ms)
             max_wait_ms = with_interval.max_wait_ms(times.session_timeout_ms)
         else:
             max_wait_ms = disconnection.max_wait_ms(member.classic.session_timeout_ms)
-        self.sessions.absent(member.member_id, now.now_ms + max_wait_ms)
+        self.sessions.shorten_session(member.member_id, now.now_ms + max_wait_ms)
 
-    def must_move(self, member: ConsumerMember, now: Timestamps) -> None:
+    def start_rebalance_timeout(self, member: ConsumerMember, now: Timestamps) -> None:
         """Start a member's rebalance timeout."""
-        self.sessions.must_move(member.member_id, now.now_ms + max(member.rebalance_timeout_ms, 0))
+        self.sessions.start_rebalance_timeout(member.member_id, now.now_ms + max(member.rebalance_timeout_ms, 0))
 
     def _watch_revocation(self, member: ConsumerMember, now: Timestamps) -> None:
         if member.state is MemberState.UNREVOKED_PARTITIONS:
-            self.must_move(member, now)
+            self.start_rebalance_timeout(member, now)
         else:
-            self.sessions.has_moved(member.member_id)
+            self.sessions.cancel_rebalance_timeout(member.member_id)
 
     def check_size(self) -> None:
         """Check that another member may join. Raises GroupMaxSizeReachedError."""
-        count, max_size = len(self.current.members), self._conditions.settings.consumer_max_size
+        count, max_size = len(self.current.members), self._context.settings.consumer_max_size
         if count >= max_size:
             raise GroupMaxSizeReachedError(
                 f"group {self.group_id} has {count} members; group.consumer.max.size={max_size}"
@@ -183,12 +183,12 @@ class ConsumerGroup:
             revoking=NOTHING,
             classic=None,
         )
-        shall_have = self.current.targets.get(old.member_id, NOTHING)
+        target = self.current.targets.get(old.member_id, NOTHING)
         if old.member_id != member_id:
             self.emit(*changes.no_member(self.group_id, old.member_id))
         self.emit(
             changes.subscription(self.group_id, new),
-            changes.target(self.group_id, member_id, shall_have),
+            changes.target(self.group_id, member_id, target),
             changes.current(self.group_id, new),
         )
         return new
@@ -209,21 +209,21 @@ class ConsumerGroup:
     @property
     def has_new_topics(self) -> bool:
         """Return whether any topics have changed since the last check, which happens on a member's heartbeat."""
-        return self._checked_topics is not self._conditions.topics
+        return self._checked_topics is not self._context.topics
 
     def follow_topics(self, now: Timestamps, *, bump_epoch: bool) -> None:
         """Start a new group epoch when the subscriptions or the subscribed topics have changed."""
-        topics, state = self._conditions.topics, self.current
+        topics, state = self._context.topics, self.current
         if not bump_epoch and not self.has_new_topics:
             return
         self._checked_topics = topics
         used = state.used_regexes()
         self._viewers.forget_unused(state.members)
         for regex in sorted(used):
-            found = self._viewers.visible_matches(regex, topics)
-            if found is not None and state.regexes.get(regex) != found:
+            matches = self._viewers.visible_matches(regex, topics)
+            if matches is not None and state.regexes.get(regex) != matches:
                 bump_epoch = True
-                self.emit(changes.regex(self.group_id, regex, found, topics.offset, now.wall_ms))
+                self.emit(changes.regex(self.group_id, regex, matches, topics.offset, now.wall_ms))
         for regex in sorted(state.regexes.keys() - used):
             self.emit(changes.no_regex(self.group_id, regex))
         topics_hash = topics.metadata_hash(state.subscribed_topics())
@@ -232,7 +232,7 @@ class ConsumerGroup:
 
     def _assign(self) -> None:
         """Compute the target assignment for the current group epoch, unless it exists."""
-        state, topics = self.current, self._conditions.topics
+        state, topics = self.current, self._context.topics
         if state.epoch == state.assignment_epoch:
             return
         partitions = topics.partitions(state.subscribed_topics())
@@ -240,15 +240,15 @@ class ConsumerGroup:
         for member_id, member in state.members.items():
             ids = (topics.topic_id(name) for name in state.topics_of(member))
             subscriptions[member_id] = MemberSubscription(
-                frozenset(each for each in ids if each is not None),
+                frozenset(topic_id for topic_id in ids if topic_id is not None),
                 state.targets.get(member_id, NOTHING),
                 member.instance_id,
             )
-        default = self._conditions.settings.consumer_assignors[0]
+        default = self._context.settings.consumer_assignors[0]
         assignor = ASSIGNORS.get(state.assignor(default), uniform)
-        for member_id, found in assignor(subscriptions, partitions).items():
-            if state.targets.get(member_id) != found:
-                self.emit(changes.target(self.group_id, member_id, found))
+        for member_id, target in assignor(subscriptions, partitions).items():
+            if state.targets.get(member_id) != target:
+                self.emit(changes.target(self.group_id, member_id, target))
         self.emit(changes.assignment_epoch(self.group_id, state.epoch))
 
     def move(self, member: ConsumerMember, owned: Assignment | None, now: Timestamps) -> ConsumerMember:
@@ -290,21 +290,21 @@ class ConsumerGroup:
 
     def remove(self, member_ids: Iterable[str], now: Timestamps) -> None:
         """Remove members."""
-        had_new = False
+        had_consumer_member = False
         for member_id in member_ids:
-            had_new = had_new or self.current.members[member_id].classic is None
+            had_consumer_member = had_consumer_member or self.current.members[member_id].classic is None
             self.emit(*changes.no_member(self.group_id, member_id))
-            self.sessions.has_moved(member_id)
-        if not (had_new and self._successor.takes_over(self, now)):
+            self.sessions.cancel_rebalance_timeout(member_id)
+        if not (had_consumer_member and self._successor.takes_over(self, now)):
             self.follow_topics(now, bump_epoch=True)
 
     def expire(self, now: Timestamps) -> GroupStep:
         """Remove members whose session has expired or that have not revoked partitions in time."""
-        late = self.sessions.late(self.current.members, now.now_ms)
-        moving, step = self.sessions.moving(late), GroupStep()
-        if late:
-            self.remove(late, now)
+        expired = self.sessions.expired(self.current.members, now.now_ms)
+        rebalancing, step = self.sessions.rebalancing(expired), GroupStep()
+        if expired:
+            self.remove(expired, now)
             step = self.finish(step)
-        self.sessions.put_off(late, moving, now.now_ms + RETRY_MS)
-        self.sessions.look_at({*self.current.members, *late})
+        self.sessions.postpone(expired, rebalancing, now.now_ms + RETRY_MS)
+        self.sessions.update_first_deadline({*self.current.members, *expired})
         return step

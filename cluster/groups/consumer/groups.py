@@ -30,14 +30,14 @@ from ottla.wire.messages.offset_commit import OffsetCommitRequest
 class ConsumerGroups:
     """The `GroupKind` of KIP-848 groups. Requests are decided on their current state; descriptions are committed."""
 
-    def __init__(self, conditions: CoordinatorContext, successor: Successor, rng: random.Random) -> None:
+    def __init__(self, context: CoordinatorContext, successor: Successor, rng: random.Random) -> None:
         self.groups: dict[str, ConsumerGroup] = {}
-        self._conditions = conditions
+        self._context = context
         self._successor = successor
-        self._members = ConsumerMembers(conditions, rng)
+        self._members = ConsumerMembers(context, rng)
 
     def _new_group(self, group_id: str) -> ConsumerGroup:
-        return ConsumerGroup(group_id, self._conditions, self._successor)
+        return ConsumerGroup(group_id, self._context, self._successor)
 
     def owns_key(self, key: Key) -> bool:
         """Return whether the key is one of those of a KIP-848 group."""
@@ -78,7 +78,7 @@ class ConsumerGroups:
 
         A new group starts with the records in `before`. If it cannot be stored, `on_create_failed` is called.
         """
-        check_request(request, caller, self._conditions.settings)
+        check_request(request, caller, self._context.settings)
         group = self.groups.get(request.group_id)
         if group is not None:
             step = self._members.heartbeat(group, request, caller, viewer, pending_reply, now)
@@ -135,23 +135,23 @@ class ConsumerGroups:
         now: Timestamps,
     ) -> GroupStep:
         """Process a LeaveGroup request, with which an administrator removes members."""
-        wanted = request.members or (MemberIdentity(member_id=request.member_id),)
-        gone: dict[str, None] = {}
+        identities = request.members or (MemberIdentity(member_id=request.member_id),)
+        leaving: dict[str, None] = {}
         results = []
-        for each in wanted:
-            member_id = self._identified(group, each)
+        for identity in identities:
+            member_id = self._identified(group, identity)
             if member_id is not None:
-                gone[member_id] = None
+                leaving[member_id] = None
             results.append(
                 MemberResponse(
-                    member_id=each.member_id,
-                    group_instance_id=each.group_instance_id,
+                    member_id=identity.member_id,
+                    group_instance_id=identity.group_instance_id,
                     error_code=ErrorCode.NONE if member_id else ErrorCode.UNKNOWN_MEMBER_ID,
                 )
             )
         step = GroupStep()
-        if gone:
-            group.remove(gone, now)
+        if leaving:
+            group.remove(leaving, now)
             step = self.apply_downgrade(group.group_id, group.finish(step))
         if request.members:
             return step.answer(pending_reply, LeaveGroupResponse(members=tuple(results)))
@@ -162,8 +162,8 @@ class ConsumerGroups:
         state, instance_id = group.current, identity.group_instance_id
         if instance_id is None:
             return identity.member_id if identity.member_id in state.members else None
-        found = state.static.get(instance_id)
-        return found if identity.member_id in ("", found) else None
+        member_id = state.static.get(instance_id)
+        return member_id if identity.member_id in ("", member_id) else None
 
     def is_abandoned(self, group_id: str) -> bool:
         """Return whether the group has no members."""
@@ -179,7 +179,7 @@ class ConsumerGroups:
 
     def member_disconnected(self, disconnection: Disconnection, now: Timestamps) -> GroupStep:
         """Shorten a member's session because its connection broke."""
-        self.groups[disconnection.group_id].absent(disconnection, now)
+        self.groups[disconnection.group_id].shorten_session(disconnection, now)
         return GroupStep()
 
     def describe(self, group_id: str) -> GroupView:

@@ -13,7 +13,7 @@ class HostNode(NamedTuple):
     broker_epoch: int
 
     def member_id(self, number: str) -> str:
-        """Return a member id. number: unique on this node."""
+        """Return a member id, given a number that is unique on this node."""
         return f"node-{self.node_id}-{self.broker_epoch}-{number}"
 
 
@@ -21,5 +21,5 @@ def host_of(member_id: str) -> HostNode | None:
     """Return the node that hosts a member, or None for a member that is a client itself."""
     if not member_id.startswith("node-"):
         return None
-    found = _FORM.fullmatch(member_id)
-    return None if found is None else HostNode(int(found[1]), int(found[2]))
+    match = _FORM.fullmatch(member_id)
+    return None if match is None else HostNode(int(match[1]), int(match[2]))

@@ -30,7 +30,7 @@ def times_of(member: ConsumerMember, times: ConsumerTimes) -> ConsumerTimes:
     return times
 
 
-def to_wake(state: ConsumerGroupState) -> Iterator[tuple[HostNode, str]]:
+def members_to_wake(state: ConsumerGroupState) -> Iterator[tuple[HostNode, str]]:
     """Yield the members that should send a heartbeat early.
 
     These are members whose assignment differs from their target. If the target must be recomputed, the first member
@@ -47,7 +47,7 @@ def to_wake(state: ConsumerGroupState) -> Iterator[tuple[HostNode, str]]:
 
 
 def members_of_lost_nodes(state: ConsumerGroupState, hosts: Mapping[int, int]) -> list[str]:
-    """Return the members whose node is gone. hosts: the epochs of the live nodes."""
+    """Return the members whose node is gone, given the broker epoch of each live node."""
     return [
         member_id
         for member_id, member in state.members.items()

@@ -17,7 +17,7 @@ from ottla.cluster.groups.consumer.group import ConsumerGroup
 from ottla.cluster.groups.consumer.reconciliation import (
     JOINING,
     LEAVING,
-    LEAVING_FOR_A_WHILE,
+    LEAVING_STATIC,
     NOTHING,
     Assignment,
     ConsumerMember,
@@ -39,8 +39,8 @@ WAITING_INTERVAL_MS = 500
 class ConsumerMembers:
     """Validates and answers heartbeats. Refusals are raised as CoordinatorError before anything changes."""
 
-    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
-        self._conditions = conditions
+    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
+        self._context = context
         self._rng = rng
 
     def heartbeat(
@@ -53,15 +53,15 @@ class ConsumerMembers:
         now: Timestamps,
     ) -> GroupStep:
         """Process a ConsumerGroupHeartbeat."""
-        if request.member_epoch in (LEAVING, LEAVING_FOR_A_WHILE):
+        if request.member_epoch in (LEAVING, LEAVING_STATIC):
             return self._leave(group, request, pending_reply, now)
         if request.subscribed_topic_regex:
             compiled(request.subscribed_topic_regex)
         member_id = request.member_id or str(UUID(int=self._rng.getrandbits(128), version=4))
         before = self._admit(group, member_id, request, caller)
-        wanted = _updated_member(before, request, caller)
-        group.note_rights(wanted, viewer)
-        group.subscribe(before, wanted, now)
+        updated = _updated_member(before, request, caller)
+        group.note_rights(updated, viewer)
+        group.subscribe(before, updated, now)
         after = self._move(group, member_id, request, now)
         group.renew_session(after, now)
         return group.finish(GroupStep().answer(pending_reply, self._answer(group, request, before, after)))
@@ -81,7 +81,7 @@ class ConsumerMembers:
             if caller.replaces_static and member_id not in state.members:
                 return group.take_over(state.members[state.static[instance_id]], member_id)
             old = checked_member(group, request)
-            if old.epoch == LEAVING_FOR_A_WHILE or old.classic is not None:
+            if old.epoch == LEAVING_STATIC or old.classic is not None:
                 return group.take_over(old, member_id)
             return old
         if member_id in state.members:
@@ -109,14 +109,14 @@ class ConsumerMembers:
         before: ConsumerMember,
         after: ConsumerMember,
     ) -> ConsumerGroupHeartbeatResponse:
-        names_all = (
+        is_full_request = (
             request.rebalance_timeout_ms >= 0
             and (request.subscribed_topic_names is not None or request.subscribed_topic_regex is not None)
             and request.topic_partitions is not None
         )
         repeated = request.member_epoch != before.epoch
         assignment = None
-        if names_all or repeated or before.assigned != after.assigned:
+        if is_full_request or repeated or before.assigned != after.assigned:
             assignment = _assignment(after.assigned)
         return ConsumerGroupHeartbeatResponse(
             member_id=after.member_id,
@@ -139,11 +139,11 @@ class ConsumerMembers:
         now: Timestamps,
     ) -> GroupStep:
         member = checked_member(group, request)
-        if request.member_epoch == LEAVING_FOR_A_WHILE:
+        if request.member_epoch == LEAVING_STATIC:
             # The member has stopped reading; its partitions are kept for its return until the session expires.
-            away = replace(member, epoch=LEAVING_FOR_A_WHILE, state=MemberState.STABLE, revoking=NOTHING)
+            away = replace(member, epoch=LEAVING_STATIC, state=MemberState.STABLE, revoking=NOTHING)
             group.emit(changes.current(group.group_id, away))
-            group.sessions.has_moved(member.member_id)
+            group.sessions.cancel_rebalance_timeout(member.member_id)
         else:
             group.remove([member.member_id], now)
         response = ConsumerGroupHeartbeatResponse(member_id=member.member_id, member_epoch=request.member_epoch)

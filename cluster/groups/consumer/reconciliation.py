@@ -38,7 +38,7 @@ Assignment = frozenset[AssignedPartition]
 NOTHING: Assignment = frozenset()
 JOINING = 0
 LEAVING = -1
-LEAVING_FOR_A_WHILE = -2
+LEAVING_STATIC = -2
 """Special epochs in heartbeats. A static member that is temporarily away has the last one."""
 
 
@@ -51,18 +51,15 @@ class MemberState(IntEnum):
 
 
 class ClassicProtocolMetadata(NamedTuple):
-    """The parameters of a member with the classic protocol. protocols: its assignors, each with its subscription."""
+    """The parameters of a member with the classic protocol."""
 
     session_timeout_ms: int
     protocols: tuple[tuple[str, bytes], ...]
+    """Its assignors, each with its subscription."""
 
 
 class ConsumerMember(msgspec.Struct, frozen=True):
-    """A member. topics: sorted names.
-
-    classic: None for a member with the protocol of KIP-848. own_times: its session timeout and heartbeat interval; None
-    for those of its group.
-    """
+    """A member of a KIP-848 group, with its subscription and its current assignment."""
 
     member_id: str
     instance_id: str | None = None
@@ -71,6 +68,7 @@ class ConsumerMember(msgspec.Struct, frozen=True):
     client_host: str = ""
     rebalance_timeout_ms: int = -1
     topics: tuple[str, ...] = ()
+    """The subscribed names, sorted."""
     regex: str | None = None
     assignor: str | None = None
     epoch: int = 0
@@ -79,17 +77,19 @@ class ConsumerMember(msgspec.Struct, frozen=True):
     assigned: Assignment = NOTHING
     revoking: Assignment = NOTHING
     classic: ClassicProtocolMetadata | None = None
+    """None for a member with the protocol of KIP-848."""
     own_times: ConsumerTimes | None = None
+    """Its session timeout and heartbeat interval, or None for those of its group."""
 
     @property
-    def has(self) -> Assignment:
+    def owned(self) -> Assignment:
         """Return all partitions that no other member may get."""
         return self.assigned | self.revoking if self.revoking else self.assigned
 
     @property
     def is_held_back(self) -> bool:
         """Return whether it joined with partitions that it does not own and must revoke before it gets any."""
-        return self.state is MemberState.UNREVOKED_PARTITIONS and not self.has
+        return self.state is MemberState.UNREVOKED_PARTITIONS and not self.owned
 
 
 def reconcile(
@@ -101,8 +101,8 @@ def reconcile(
 ) -> ConsumerMember:
     """Return the member moved as far as currently possible, or unchanged.
 
-    is_free: whether no other member owns a partition. owned: the partitions that the member reports, None if it does
-    not.
+    `is_free` says whether no other member owns a partition. `owned` has the partitions that the member reports, and is
+    None if it reports nothing.
     """
     match member.state:
         case MemberState.STABLE:
@@ -128,17 +128,17 @@ def _next(
     is_free: Callable[[AssignedPartition], bool],
     owned: Assignment | None,
 ) -> ConsumerMember:
-    keeps = member.assigned & target
+    retained = member.assigned & target
     revoking = member.assigned - target
     if revoking and member.epoch > JOINING and not _has_revoked(member, revoking, owned):
         revocation_epoch = _revocation_epoch(member)
         assert revocation_epoch + (member.classic is not None) <= target_epoch, (member, target_epoch)
-        return _moved(member, revocation_epoch, MemberState.UNREVOKED_PARTITIONS, keeps, revoking)
+        return _moved(member, revocation_epoch, MemberState.UNREVOKED_PARTITIONS, retained, revoking)
     # A new process of a static member has nothing to revoke yet.
-    wanted = target - keeps
-    free = frozenset(each for each in wanted if is_free(each))
-    state = MemberState.STABLE if len(free) == len(wanted) else MemberState.UNRELEASED_PARTITIONS
-    return _moved(member, target_epoch, state, keeps | free, NOTHING)
+    missing = target - retained
+    free = frozenset(partition for partition in missing if is_free(partition))
+    state = MemberState.STABLE if len(free) == len(missing) else MemberState.UNRELEASED_PARTITIONS
+    return _moved(member, target_epoch, state, retained | free, NOTHING)
 
 
 def _has_revoked(member: ConsumerMember, revoking: Assignment, owned: Assignment | None) -> bool:

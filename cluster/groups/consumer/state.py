@@ -35,7 +35,7 @@ class ConsumerGroupPhase(Enum):
 
 
 class ConsumerGroupState(msgspec.Struct):
-    """The state of one group. owners: the owner of each partition, whether assigned or pending revocation."""
+    """The state that the records of one group add up to."""
 
     exists: bool = False
     epoch: int = 0
@@ -43,9 +43,12 @@ class ConsumerGroupState(msgspec.Struct):
     assignment_epoch: int = 0
     members: dict[str, ConsumerMember] = msgspec.field(default_factory=dict)
     static: dict[str, str] = msgspec.field(default_factory=dict)
+    """The member id of each instance id."""
     targets: dict[str, Assignment] = msgspec.field(default_factory=dict)
     regexes: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
+    """The topics that each regular expression has matched."""
     owners: dict[AssignedPartition, str] = msgspec.field(default_factory=dict)
+    """The owner of each partition, whether assigned or pending revocation."""
 
     def copy(self) -> "ConsumerGroupState":
         """Return a copy that shares the immutable members and assignments."""
@@ -67,7 +70,7 @@ class ConsumerGroupState(msgspec.Struct):
             return ConsumerGroupPhase.EMPTY
         if self.epoch > self.assignment_epoch:
             return ConsumerGroupPhase.ASSIGNING
-        settled = all(self.is_settled(each) for each in self.members.values())
+        settled = all(self.is_settled(member) for member in self.members.values())
         return ConsumerGroupPhase.STABLE if settled else ConsumerGroupPhase.RECONCILING
 
     def is_settled(self, member: ConsumerMember) -> bool:
@@ -104,13 +107,13 @@ class ConsumerGroupState(msgspec.Struct):
 
     def used_regexes(self) -> set[str]:
         """Return the regular expressions of all members."""
-        return {each.regex for each in self.members.values() if each.regex is not None}
+        return {member.regex for member in self.members.values() if member.regex is not None}
 
     def assignor(self, default: str) -> str:
         """Return the assignor that most members request."""
-        votes = Counter(each.assignor for each in self.members.values() if each.assignor is not None)
+        votes = Counter(member.assignor for member in self.members.values() if member.assignor is not None)
         # The name breaks a tie, so that every coordinator decides alike.
-        return max(votes, key=lambda each: (votes[each], each)) if votes else default
+        return max(votes, key=lambda name: (votes[name], name)) if votes else default
 
     def is_free(self, member_id: str, partition: AssignedPartition) -> bool:
         """Return whether no other member owns a partition."""
@@ -128,7 +131,7 @@ class ConsumerGroupState(msgspec.Struct):
         return (
             self.epoch > self.assignment_epoch
             or not member.assigned <= target
-            or any(self.is_free(member_id, each) for each in target - member.assigned)
+            or any(self.is_free(member_id, partition) for partition in target - member.assigned)
         )
 
     def replay_all(self, records: Iterable[GroupRecord]) -> None:
@@ -212,22 +215,22 @@ class ConsumerGroupState(msgspec.Struct):
     def _put(self, member: ConsumerMember) -> None:
         old = self.members.get(member.member_id)
         self.members[member.member_id] = member
-        before = NOTHING if old is None else old.has
-        after = member.has
+        before = NOTHING if old is None else old.owned
+        after = member.owned
         if before == after:
             return
-        for each in before - after:
-            if self.owners.get(each) == member.member_id:
-                del self.owners[each]
-        for each in after - before:
-            self.owners[each] = member.member_id
+        for partition in before - after:
+            if self.owners.get(partition) == member.member_id:
+                del self.owners[partition]
+        for partition in after - before:
+            self.owners[partition] = member.member_id
 
 
 def _classic(value: r.ClassicMemberMetadata | None) -> ClassicProtocolMetadata | None:
     if value is None:
         return None
     return ClassicProtocolMetadata(
-        value.session_timeout_ms, tuple((each.name, each.metadata) for each in value.supported_protocols)
+        value.session_timeout_ms, tuple((protocol.name, protocol.metadata) for protocol in value.supported_protocols)
     )
 
 
@@ -248,16 +251,16 @@ def _state(value: r.ConsumerGroupCurrentMemberAssignmentValue) -> MemberState:
 
 def _partitions(topics: Iterable[r.TopicPartitions]) -> Assignment:
     return frozenset(
-        AssignedPartition(each.topic_id, number)
-        for each in topics
-        if each.topic_id is not None
-        for number in each.partitions
+        AssignedPartition(topic.topic_id, number)
+        for topic in topics
+        if topic.topic_id is not None
+        for number in topic.partitions
     )
 
 
 def by_topic(assignment: Assignment) -> Mapping[UUID, tuple[int, ...]]:
     """Return topic -> partition numbers, sorted."""
-    found: dict[UUID, list[int]] = {}
+    numbers_by_topic: dict[UUID, list[int]] = {}
     for topic_id, number in sorted(assignment):
-        found.setdefault(topic_id, []).append(number)
-    return {topic_id: tuple(numbers) for topic_id, numbers in found.items()}
+        numbers_by_topic.setdefault(topic_id, []).append(number)
+    return {topic_id: tuple(numbers) for topic_id, numbers in numbers_by_topic.items()}

@@ -31,7 +31,7 @@ from ottla.cluster.groups.errors import (
     RebalanceInProgressError,
     UnknownMemberIdError,
 )
-from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
+from ottla.cluster.groups.mixed.partitions import assignment_bytes, by_topic_id
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.wire.consumer_protocol import PROTOCOL_TYPE, ConsumerProtocolSubscription, read
@@ -44,8 +44,8 @@ from ottla.wire.messages.sync_group import SyncGroupRequest, SyncGroupResponse
 class ClassicBridge:
     """Answers classic members. Refusals are raised as CoordinatorError before anything changes."""
 
-    def __init__(self, conditions: CoordinatorContext, rng: random.Random) -> None:
-        self._conditions = conditions
+    def __init__(self, context: CoordinatorContext, rng: random.Random) -> None:
+        self._context = context
         self._rng = rng
 
     def join(
@@ -60,7 +60,7 @@ class ClassicBridge:
         state = group.current
         if request.member_id not in state.members and request.group_instance_id not in state.static:
             group.check_size()
-        wanted = _checked_subscription(group, request)
+        subscription = _checked_subscription(group, request)
         member_id = request.member_id or caller.new_member_id(request.group_instance_id, self._rng)
         if not (request.member_id or request.group_instance_id) and caller.knows_member_id_required:
             required = JoinGroupResponse(error_code=MemberIdRequiredError.code, member_id=member_id, protocol_name=None)
@@ -69,27 +69,27 @@ class ClassicBridge:
         after = replace(
             before,
             instance_id=request.group_instance_id,
-            rack_id=wanted.rack_id or before.rack_id,
+            rack_id=subscription.rack_id or before.rack_id,
             client_id=caller.client_id,
             client_host=caller.host,
             rebalance_timeout_ms=rebalance_timeout_ms(request),
-            topics=tuple(sorted(set(wanted.topics))),
+            topics=tuple(sorted(set(subscription.topics))),
             regex=None,
             assignor=None,
             classic=ClassicProtocolMetadata(
-                request.session_timeout_ms, tuple((each.name, each.metadata) for each in request.protocols)
+                request.session_timeout_ms, tuple((protocol.name, protocol.metadata) for protocol in request.protocols)
             ),
         )
         group.subscribe(before, after, now)
-        owned = known(wanted.owned_partitions, self._conditions.topics)
+        owned = by_topic_id(subscription.owned_partitions, self._context.topics)
         member = group.current.members[member_id]
-        if owned and (member.epoch == JOINING or member.is_held_back) and not member.has:
+        if owned and (member.epoch == JOINING or member.is_held_back) and not member.owned:
             member = group.hold_back(member)
         else:
             member = group.reconcile(member, owned)
         group.renew_session(member, now)
         # The member must fetch its assignment in time.
-        group.must_move(member, now)
+        group.start_rebalance_timeout(member, now)
         joined = JoinGroupResponse(
             generation_id=member.epoch,
             protocol_type=PROTOCOL_TYPE,
@@ -134,12 +134,12 @@ class ClassicBridge:
         must_revoke = member.state is MemberState.UNREVOKED_PARTITIONS
         if group.current.epoch > member.epoch and not must_revoke:
             raise self._join_again(group, member, now)
-        group.sessions.has_moved(member.member_id)
+        group.sessions.cancel_rebalance_timeout(member.member_id)
         group.renew_session(member, now)
         synced = SyncGroupResponse(
             protocol_type=PROTOCOL_TYPE,
             protocol_name=protocol,
-            assignment=assignment_bytes(member.assigned, self._conditions.topics, subscription),
+            assignment=assignment_bytes(member.assigned, self._context.topics, subscription),
         )
         return group.finish(GroupStep().answer(pending_reply, synced))
 
@@ -162,8 +162,8 @@ class ClassicBridge:
 
     @staticmethod
     def _join_again(group: ConsumerGroup, member: ConsumerMember, now: Timestamps) -> RebalanceInProgressError:
-        if not group.sessions.moving([member.member_id]):
-            group.must_move(member, now)
+        if not group.sessions.rebalancing([member.member_id]):
+            group.start_rebalance_timeout(member, now)
         return RebalanceInProgressError(
             f"group {group.group_id} is at epoch {group.current.epoch}, member {member.member_id} at {member.epoch}"
         )
@@ -176,7 +176,7 @@ def _has_to_join(state: ConsumerGroupState, member: ConsumerMember) -> bool:
         case MemberState.UNRELEASED_PARTITIONS if member.epoch == state.epoch:
             # It rejoins once, when all partitions that it waits for are free.
             waits_for = state.targets.get(member.member_id, NOTHING) - member.assigned
-            return all(state.is_free(member.member_id, each) for each in waits_for)
+            return all(state.is_free(member.member_id, partition) for partition in waits_for)
     return member.epoch < state.epoch
 
 
@@ -185,14 +185,14 @@ def _checked_subscription(group: ConsumerGroup, request: JoinGroupRequest) -> Co
 
     Raises InconsistentGroupProtocolError.
     """
-    names = {each.name for each in request.protocols}
+    names = {protocol.name for protocol in request.protocols}
     for member in group.current.members.values():
         if member.classic is not None:
             names &= {name for name, _ in member.classic.protocols}
     if request.protocol_type != PROTOCOL_TYPE or not names:
         raise InconsistentGroupProtocolError(
             f"the members of group {group.group_id} do not support {request.protocol_type!r} with any of "
-            f"{[each.name for each in request.protocols]}"
+            f"{[protocol.name for protocol in request.protocols]}"
         )
     try:
         return read(ConsumerProtocolSubscription, request.protocols[0].metadata)

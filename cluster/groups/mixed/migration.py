@@ -24,7 +24,7 @@ from ottla.cluster.groups.consumer.reconciliation import (
 )
 from ottla.cluster.groups.coordinator_context import CoordinatorContext
 from ottla.cluster.groups.errors import GroupIdNotFoundError, RebalanceInProgressError
-from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
+from ottla.cluster.groups.mixed.partitions import assignment_bytes, by_topic_id
 from ottla.cluster.groups.records.group_record import GroupRecord
 from ottla.cluster.groups.settings import GroupSettings
 from ottla.cluster.groups.step import GroupStep
@@ -60,29 +60,29 @@ def upgraded(group: ClassicGroup, topics: TopicsSnapshot) -> list[GroupRecord]:
     Raises GroupIdNotFoundError for metadata that cannot be decoded, CoordinatorNotAvailableError for unknown topics.
     """
     group_id, epoch = group.group_id, group.generation
-    has = _owned_partitions(group, topics)
+    owned = _owned_partitions(group, topics)
     # If the group was rebalancing, its members need a new target assignment.
     settled = group.state is ClassicGroupState.STABLE and group.subscribed is not None
     topics_hash = topics.metadata_hash(group.subscribed or ()) if settled else 0
     records = [changes.epoch(group_id, epoch, topics_hash)]
-    for each in group.members.values():
-        wanted = read(ConsumerProtocolSubscription, _subscription(group, each))
+    for classic in group.members.values():
+        subscription = read(ConsumerProtocolSubscription, _subscription(group, classic))
         member = ConsumerMember(
-            each.member_id,
-            instance_id=each.instance_id,
-            rack_id=wanted.rack_id,
-            client_id=each.client_id,
-            client_host=each.client_host,
-            rebalance_timeout_ms=each.rebalance_timeout_ms,
-            topics=tuple(sorted(set(wanted.topics))),
+            classic.member_id,
+            instance_id=classic.instance_id,
+            rack_id=subscription.rack_id,
+            client_id=classic.client_id,
+            client_host=classic.client_host,
+            rebalance_timeout_ms=classic.rebalance_timeout_ms,
+            topics=tuple(sorted(set(subscription.topics))),
             epoch=epoch,
             previous_epoch=epoch,
-            assigned=has[each.member_id],
-            classic=ClassicProtocolMetadata(each.session_timeout_ms, each.protocols),
+            assigned=owned[classic.member_id],
+            classic=ClassicProtocolMetadata(classic.session_timeout_ms, classic.protocols),
         )
         records += [
             changes.subscription(group_id, member),
-            changes.target(group_id, each.member_id, member.assigned),
+            changes.target(group_id, classic.member_id, member.assigned),
             changes.current(group_id, member),
         ]
     records.append(changes.assignment_epoch(group_id, epoch))
@@ -95,33 +95,33 @@ def _subscription(group: ClassicGroup, member: ClassicMember) -> bytes:
 
 def _owned_partitions(group: ClassicGroup, topics: TopicsSnapshot) -> Mapping[str, Assignment]:
     """Return the partitions that each member may be reading: its assignment, and those it reported when it rejoined."""
-    taken: set[AssignedPartition] = set()
-    has = dict.fromkeys(group.members, NOTHING)
+    all_owned: set[AssignedPartition] = set()
+    owned = dict.fromkeys(group.members, NOTHING)
     try:
         assigned = {
-            each.member_id: _all_known(
-                group, read(ConsumerProtocolAssignment, each.assignment).assigned_partitions, topics
+            member.member_id: _all_known(
+                group, read(ConsumerProtocolAssignment, member.assignment).assigned_partitions, topics
             )
-            for each in group.members.values()
-            if each.assignment
+            for member in group.members.values()
+            if member.assignment
         }
         claimed = {
-            each.member_id: _all_known(
-                group, read(ConsumerProtocolSubscription, _subscription(group, each)).owned_partitions, topics
+            member.member_id: _all_known(
+                group, read(ConsumerProtocolSubscription, _subscription(group, member)).owned_partitions, topics
             )
-            for each in group.members.values()
+            for member in group.members.values()
         }
     except WireError as error:
         raise GroupIdNotFoundError(
             f"the members of group {group.group_id} use the classic protocol, with metadata that is not in Kafka's "
             f"consumer protocol: {error}"
         ) from None
-    for said in (assigned, claimed):
-        for member_id, partitions in said.items():
-            free = partitions - taken
-            has[member_id] |= free
-            taken |= free
-    return has
+    for by_member in (assigned, claimed):
+        for member_id, partitions in by_member.items():
+            free = partitions - all_owned
+            owned[member_id] |= free
+            all_owned |= free
+    return owned
 
 
 def _all_known(group: ClassicGroup, partitions: Iterable[SubscribedPartitions], topics: TopicsSnapshot) -> Assignment:
@@ -130,12 +130,12 @@ def _all_known(group: ClassicGroup, partitions: Iterable[SubscribedPartitions], 
     A member may read topics that this node does not know yet. If they were left out, other members would get them. For
     a deleted topic, the error ends when the group's leader has noticed the deletion.
     """
-    for each in partitions:
-        if topics.topic_id(each.topic) is None:
+    for entry in partitions:
+        if topics.topic_id(entry.topic) is None:
             raise CoordinatorNotAvailableError(
-                f"group {group.group_id} reads {each.topic}, which this node does not know (yet): try again"
+                f"group {group.group_id} reads {entry.topic}, which this node does not know (yet): try again"
             )
-    return known(partitions, topics)
+    return by_topic_id(partitions, topics)
 
 
 def refuse_waiting(group: ClassicGroup) -> GroupStep:
@@ -147,21 +147,21 @@ def refuse_waiting(group: ClassicGroup) -> GroupStep:
 class Downgrades:
     """Downgrades KIP-848 groups that only have classic members."""
 
-    def __init__(self, conditions: CoordinatorContext, classic: ClassicGroups) -> None:
+    def __init__(self, context: CoordinatorContext, classic: ClassicGroups) -> None:
         self._classic = classic
-        self._conditions = conditions
+        self._context = context
         self._begun: dict[str, ClassicGroup] = {}
 
     def takes_over(self, group: ConsumerGroup, now: Timestamps) -> bool:
         """Replace the group by a classic one, whose members must rejoin. Returns whether that is allowed."""
-        settings, state = self._conditions.settings, group.current
+        settings, state = self._context.settings, group.current
         if not (
             settings.consumer_migration_policy.downgrades
             and 0 < len(state.members) <= settings.max_size
-            and all(each.classic is not None for each in state.members.values())
+            and all(member.classic is not None for member in state.members.values())
         ):
             return False
-        classic, targets = _downgraded(group, self._conditions.topics, now)
+        classic, targets = _downgraded(group, self._context.topics, now)
         records = changes.no_group(group.group_id, state)
         group.emit(*records, classic.record(targets, now.wall_ms))
         begun = classic.prepare(settings, now)
@@ -192,30 +192,30 @@ def _downgraded(group: ConsumerGroup, topics: TopicsSnapshot, now: Timestamps) -
     classic = ClassicGroup(
         group.group_id,
         PROTOCOL_TYPE,
-        members={each.member_id: _classic(each, now.now_ms) for each in state.members.values()},
+        members={member.member_id: _classic(member, now.now_ms) for member in state.members.values()},
         state=ClassicGroupState.STABLE,
         generation=state.epoch,
         state_since_wall_ms=now.wall_ms,
     )
-    protocol = classic.agree()
+    protocol = classic.choose_protocol()
     targets = {
-        each.member_id: assignment_bytes(each.has, topics, classic.members[each.member_id].metadata(protocol))
-        for each in state.members.values()
+        member.member_id: assignment_bytes(member.owned, topics, classic.members[member.member_id].metadata(protocol))
+        for member in state.members.values()
     }
     classic.set_assignments(targets)
     return classic, targets
 
 
 def _classic(member: ConsumerMember, now_ms: int) -> ClassicMember:
-    terms = member.classic
-    assert terms is not None
+    metadata = member.classic
+    assert metadata is not None
     return ClassicMember(
-        member.member_id,
-        member.instance_id,
-        member.client_id,
-        member.client_host,
-        terms.session_timeout_ms,
-        member.rebalance_timeout_ms,
-        terms.protocols,
-        session_deadline_ms=now_ms + terms.session_timeout_ms,
+        member_id=member.member_id,
+        instance_id=member.instance_id,
+        client_id=member.client_id,
+        client_host=member.client_host,
+        session_timeout_ms=metadata.session_timeout_ms,
+        rebalance_timeout_ms=member.rebalance_timeout_ms,
+        protocols=metadata.protocols,
+        session_deadline_ms=now_ms + metadata.session_timeout_ms,
     )

@@ -7,13 +7,13 @@ from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.wire.consumer_protocol import ConsumerProtocolAssignment, SubscribedPartitions, version_of, write
 
 
-def known(partitions: Iterable[SubscribedPartitions], topics: TopicsSnapshot) -> Assignment:
+def by_topic_id(partitions: Iterable[SubscribedPartitions], topics: TopicsSnapshot) -> Assignment:
     """Return the partitions by topic id, without those of deleted topics."""
     return frozenset(
         AssignedPartition(topic_id, number)
-        for each in partitions
-        if (topic_id := topics.topic_id(each.topic)) is not None
-        for number in each.partitions
+        for entry in partitions
+        if (topic_id := topics.topic_id(entry.topic)) is not None
+        for number in entry.partitions
     )
 
 

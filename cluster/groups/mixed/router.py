@@ -36,17 +36,17 @@ class ProtocolRouter:
 
     def __init__(
         self,
-        conditions: CoordinatorContext,
+        context: CoordinatorContext,
         classic: ClassicGroups,
         consumer: ConsumerGroups,
         kind_of: Callable[[str], GroupKind],
         rng: random.Random,
     ) -> None:
-        self._conditions = conditions
+        self._context = context
         self._classic = classic
         self._consumer = consumer
         self._kind_of = kind_of
-        self._bridge = ClassicBridge(conditions, rng)
+        self._bridge = ClassicBridge(context, rng)
 
     def _check_group_id(self, group_id: str) -> None:
         """Check that a member may use or create a group with this id."""
@@ -70,8 +70,8 @@ class ProtocolRouter:
             return self._consumer.heartbeat(request, caller, viewer, pending_reply, now)
         before = [GroupRecord(GroupMetadataKey(group=group_id), None)]
         if classic.members and request.member_epoch == JOINING:
-            check_upgrade(classic, self._conditions.settings)
-            before += upgraded(classic, self._conditions.topics)
+            check_upgrade(classic, self._context.settings)
+            before += upgraded(classic, self._context.topics)
 
         def on_create_failed() -> None:
             self._classic.groups.setdefault(group_id, classic)
@@ -92,7 +92,7 @@ class ProtocolRouter:
     ) -> GroupStep:
         """Process a JoinGroup request."""
         self._check_group_id(request.group_id)
-        check_session_timeout(request.session_timeout_ms, self._conditions.settings)
+        check_session_timeout(request.session_timeout_ms, self._context.settings)
         consumer = self._consumer.groups.get(request.group_id)
         if consumer is not None:
             return self._join_consumers(consumer, request, caller, pending_reply, now)
@@ -141,7 +141,7 @@ class ProtocolRouter:
             and not request.member_id
             and members[old_id].classic is None
             and all(member.classic is not None for member in members.values() if member.member_id != old_id)
-            and self._conditions.settings.consumer_migration_policy.downgrades
+            and self._context.settings.consumer_migration_policy.downgrades
         )
 
     def sync(

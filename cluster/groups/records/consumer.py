@@ -42,10 +42,11 @@ class ConsumerGroupMetadataKey(_GroupKey):
 
 
 class ConsumerGroupMetadataValue(KafkaMessage):
-    """The group epoch. metadata_hash: of the subscribed topics, so that a change is noticed even after a failover."""
+    """The group epoch."""
 
     epoch: int = 0
     metadata_hash: int = 0
+    """The hash of the subscribed topics, so that a change is noticed even after a failover."""
 
     VERSION: ClassVar[int] = 0
     FLEXIBLE: ClassVar[int] = 0

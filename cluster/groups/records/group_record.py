@@ -35,7 +35,7 @@ class OffsetCommitKey(KafkaMessage):
 
 
 class OffsetCommitValue(KafkaMessage):
-    """A committed offset. commit_timestamp: milliseconds since the Unix epoch."""
+    """A committed offset. Its timestamps are milliseconds since the Unix epoch."""
 
     offset: int = 0
     leader_epoch: int = -1
@@ -63,10 +63,11 @@ _CONSUMER = {key.KIND: (key, value) for key, value in CONSUMER_KINDS}
 
 
 class GroupRecord(NamedTuple):
-    """One record. value: None for a tombstone."""
+    """One record of `__consumer_offsets`."""
 
     key: Key
     value: Value | None
+    """None for a tombstone."""
 
     @property
     def stands_alone(self) -> bool:
@@ -109,15 +110,15 @@ def decode_record(key: bytes, value: bytes | None) -> GroupRecord | None:
     try:
         (kind,) = _PREFIX.unpack_from(key)
         if kind in OFFSET_KINDS:
-            where = decode(OffsetCommitKey, kind, False, memoryview(key)[_PREFIX.size :])
-            return GroupRecord(where, _decode_value(OffsetCommitValue, value))
+            offset_key = decode(OffsetCommitKey, kind, False, memoryview(key)[_PREFIX.size :])
+            return GroupRecord(offset_key, _decode_value(OffsetCommitValue, value))
         if kind == GroupMetadataKey.KIND:
             group = decode(GroupMetadataKey, kind, False, memoryview(key)[_PREFIX.size :])
             return GroupRecord(group, _decode_value(GroupMetadataValue, value))
         if kind in _CONSUMER:
-            of_key, of_value = _CONSUMER[kind]
-            found = decode(of_key, kind, False, memoryview(key)[_PREFIX.size :])
-            return GroupRecord(found, _decode_value(of_value, value))
+            key_type, value_type = _CONSUMER[kind]
+            consumer_key = decode(key_type, kind, False, memoryview(key)[_PREFIX.size :])
+            return GroupRecord(consumer_key, _decode_value(value_type, value))
     except (WireError, struct.error) as error:
         raise DamagedGroupRecordError(f"a record of __consumer_offsets cannot be read: {error}") from None
     return None

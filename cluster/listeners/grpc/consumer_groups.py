@@ -92,7 +92,7 @@ def _member(view: ConsumerMemberView, image: MetadataImage) -> pb.DescribedMembe
         group_instance_id=member.instance_id,
         client_id=member.client_id,
         host=member.client_host,
-        assignment=_assignment(member.has, image),
+        assignment=_assignment(member.owned, image),
         type=CONSUMER if member.classic is None else CLASSIC,
         member_epoch=member.epoch,
         target_assignment=_assignment(view.target, image),

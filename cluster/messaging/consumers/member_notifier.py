@@ -78,7 +78,7 @@ class MemberNotifier:
         for each in members:
             await yield_budget.pause()
             expected[each.node_id].append(each.member_id)
-            if each.must_ask:
+            if each.needs_heartbeat:
                 waking[each.node_id].append(each.member_id)
             group_of[each.member_id] = each.group_id
         for node_id, member_ids in expected.items():

@@ -15,7 +15,7 @@ from ottla.wire.messages.consumer_group_heartbeat import (
     TopicPartitions,
 )
 
-JOINING, LEAVING, LEAVING_FOR_A_WHILE = 0, -1, -2
+JOINING, LEAVING, LEAVING_STATIC = 0, -1, -2
 
 
 class MemberPartition(NamedTuple):
@@ -85,7 +85,7 @@ class MemberProtocol:
         return ConsumerGroupHeartbeatRequest(
             group_id=self.wanted.group,
             member_id=self.member_id,
-            member_epoch=LEAVING if self.wanted.instance_id is None else LEAVING_FOR_A_WHILE,
+            member_epoch=LEAVING if self.wanted.instance_id is None else LEAVING_STATIC,
             instance_id=self.wanted.instance_id,
             topic_partitions=None,
         )

@@ -8,7 +8,7 @@ from ottla.cluster.coordination.batches import stored_records
 from ottla.cluster.coordination.shard import CoordinatorShard
 from ottla.cluster.groups.classic.group import ClassicGroupState
 from ottla.cluster.groups.coordinator import Coordinator
-from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_offset_key
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.node.broker import Broker
 from ottla.errors import OttlaError
@@ -29,7 +29,7 @@ def check_groups(broker: Broker) -> None:
     """Check that no partition belongs to two members of a KIP-848 group. Raises AssertionError."""
     for shard in broker.coordinators.all_shards():
         for name, group in shard.machine.groups.consumer.groups.items():
-            owners = Counter(partition for member in group.committed.members.values() for partition in member.has)
+            owners = Counter(partition for member in group.committed.members.values() for partition in member.owned)
             twice = sorted(partition for partition, count in owners.items() if count > 1)
             assert not twice, f"two members of group {name} on node {broker.node_id} own {twice[0]}"
 
@@ -90,7 +90,7 @@ class OffsetReplayInvariant:
                     loader.load_marker(record)
                 elif producer_id >= 0 and record.key and record.value:
                     loader.load_pending(producer_id, record.key, record.value)
-                elif record.key is not None and is_position(record.key):
+                elif record.key is not None and is_offset_key(record.key):
                     loader.load_record(record.key, record.value)
             position = end_offset(batches)
         list(loader.replay(offsets))

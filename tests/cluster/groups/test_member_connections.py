@@ -4,8 +4,8 @@ import pytest
 
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.groups.member_connections import (
-    GAPS_MIN,
     ID_BYTES_MAX,
+    INTERVALS_MIN,
     MEMBERS_MAX,
     RECONNECT_MS,
     Disconnection,
@@ -46,7 +46,7 @@ def test_a_member_that_left_is_not_reported_as_disconnected() -> None:
 
 def test_the_longest_heartbeat_gap_is_used_after_enough_samples() -> None:
     connections = MemberConnections()
-    for number in range(GAPS_MIN):
+    for number in range(INTERVALS_MIN):
         for member_id in ("m", "n"):
             connections.record_request("a", "g", member_id, 1000 * number)
     # The member joins, and sends no heartbeats while it waits.

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from ottla.cluster.groups.member_watches import CALM_MAX_WAIT_S, MemberWatches
+from ottla.cluster.groups.member_watches import SETTLE_MAX_WAIT_S, MemberWatches
 from tests.cluster.groups.consumer.harness import G, Harness, all_of, parts
 
 pytestmark = pytest.mark.virtual_time
@@ -90,7 +90,7 @@ async def test_members_that_start_together_are_waited_for() -> None:
         calls.harness.join(f"m{number}")
         calls.changed()
         await asyncio.sleep(0.01)
-    assert loop.time() - began_s >= CALM_MAX_WAIT_S, "they still come"
+    assert loop.time() - began_s >= SETTLE_MAX_WAIT_S, "they still come"
     assert number > 2
 
 

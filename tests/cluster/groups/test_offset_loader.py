@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ottla.cluster.groups.offset_loader import OffsetLoader, is_position
+from ottla.cluster.groups.offset_loader import OffsetLoader, is_offset_key
 from ottla.cluster.groups.offsets import CommittedOffsets
 from ottla.cluster.groups.records.classic import GroupMetadataKey
 from ottla.cluster.groups.records.group_record import (
@@ -57,5 +57,5 @@ def test_the_last_commit_of_an_offset_counts() -> None:
 
 
 def test_a_group_key_is_not_an_offset_key() -> None:
-    assert is_position(encode_key(OffsetCommitKey(group="g")))
-    assert not is_position(encode_key(GroupMetadataKey(group="g")))
+    assert is_offset_key(encode_key(OffsetCommitKey(group="g")))
+    assert not is_offset_key(encode_key(GroupMetadataKey(group="g")))

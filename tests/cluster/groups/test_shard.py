@@ -40,7 +40,7 @@ class Node:
         if partition is None:
             lead(self.partition, 1, isr=(1,), min_isr=1)
         self.coordinator = Coordinator(GroupSettings(**settings), random.Random(1))
-        self.coordinator.see_topics(Harness({"t": 3}).topics)
+        self.coordinator.update_topics(Harness({"t": 3}).topics)
         self.shard = CoordinatorShard(self.partition, self.coordinator, self, LoopSetClock())
 
     @property

@@ -93,7 +93,7 @@ class Harness:
                 for name, count in topics.items()
             }
         )
-        self.coordinator.see_topics(self.topics)
+        self.coordinator.update_topics(self.topics)
 
     @property
     def group(self) -> ConsumerGroup:
@@ -147,7 +147,7 @@ class Harness:
             del self.log[len(self.log) - len(step.records) :]
         self.held.clear()
         self.coordinator = Coordinator(self.settings, self.rng)
-        self.coordinator.see_topics(self.topics)
+        self.coordinator.update_topics(self.topics)
         for key, value in self.log:
             record = decode_record(key, value)
             assert record is not None

@@ -260,7 +260,7 @@ class Simulation:
             given: dict[AssignedPartition, str] = {}
             for member in state.members.values():
                 assert not member.assigned & member.revoking
-                for each in member.has:
+                for each in member.owned:
                     assert given.setdefault(each, member.member_id) == member.member_id
             assert given == state.owners, f"seed {self.seed}"
 

@@ -17,7 +17,7 @@ from ottla.cluster.groups.errors import (
     RebalanceInProgressError,
     UnknownMemberIdError,
 )
-from ottla.cluster.groups.mixed.partitions import known
+from ottla.cluster.groups.mixed.partitions import by_topic_id
 from ottla.cluster.groups.topics import TopicsSnapshot
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.consumer_protocol import ConsumerProtocolSubscription, read
@@ -177,7 +177,7 @@ class ClassicClient:
         owner: dict[AssignedPartition, str] = {}
         # The latest generation wins, but a member with an older claim may still read.
         for member, wanted in sorted(wants.items(), key=lambda each: each[1].generation_id):
-            owner |= dict.fromkeys(known(wanted.owned_partitions, harness.topics), member)
+            owner |= dict.fromkeys(by_topic_id(wanted.owned_partitions, harness.topics), member)
         assignments: dict[str, set[AssignedPartition]] = {each: set() for each in wants}
         loads: Counter[str] = Counter()
         for topic_id, count in harness.topics.partitions(

@@ -6,7 +6,7 @@ from typing import Any
 from ottla.cluster.coordination.step import PendingReply
 from ottla.cluster.groups.classic.group import ClassicGroup
 from ottla.cluster.groups.consumer.reconciliation import Assignment
-from ottla.cluster.groups.mixed.partitions import assignment_bytes, known
+from ottla.cluster.groups.mixed.partitions import assignment_bytes, by_topic_id
 from ottla.cluster.groups.settings import MemberClient
 from ottla.cluster.groups.step import GroupStep
 from ottla.errors import OttlaError
@@ -106,7 +106,7 @@ class BridgeHarness(Harness):
         if not answer.assignment:
             return frozenset()
         found = read(ConsumerProtocolAssignment, answer.assignment)
-        return known(found.assigned_partitions, self.topics)
+        return by_topic_id(found.assigned_partitions, self.topics)
 
     def classic_sync(self, member: str, generation: int, **options: Any) -> Any:
         """Send SyncGroup. Returns the assigned partitions or the error."""

@@ -12,7 +12,7 @@ from ottla.cluster.groups.errors import GroupIdNotFoundError, NonEmptyGroupError
 from ottla.cluster.groups.kind import GroupKind
 from ottla.cluster.groups.offsets import CommittedOffset, OffsetPartition
 from ottla.cluster.groups.settings import GroupSettings, MemberClient, MigrationPolicy
-from ottla.cluster.groups.views import consumer_described, described, listed
+from ottla.cluster.groups.views import describe_consumer_group, described, listed
 from ottla.errors import ErrorCode, OttlaError
 from ottla.wire.messages.heartbeat import HeartbeatRequest
 from ottla.wire.messages.join_group import JoinGroupRequest, JoinGroupRequestProtocol, JoinGroupResponse
@@ -151,7 +151,7 @@ def test_an_overtaken_classic_join_enters_the_new_protocol_group() -> None:
 def test_admins_can_list_and_describe_groups() -> None:
     harness = Harness()
     harness.join("m1", server_assignor="range")
-    view = consumer_described(harness.coordinator, G, "uniform")
+    view = describe_consumer_group(harness.coordinator, G, "uniform")
     assert view is not None
     assert (view.state, view.epoch, view.assignment_epoch, view.assignor) == ("Stable", 1, 1, "range")
     ((member, target),) = view.members
@@ -159,7 +159,7 @@ def test_admins_can_list_and_describe_groups() -> None:
     (seen,) = listed(harness.coordinator)
     assert (seen.group_type, seen.state, seen.protocol_type) == ("consumer", "Stable", "consumer")
     assert described(harness.coordinator, G).group_type == "consumer"
-    assert consumer_described(Harness().coordinator, G, "uniform") is None
+    assert describe_consumer_group(Harness().coordinator, G, "uniform") is None
 
 
 def test_uncommitted_state_is_not_visible() -> None:
