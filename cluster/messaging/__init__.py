@@ -1,1 +1,4 @@
-"""Messaging for clients without an SDK: publishing, delayed records, and consumers that run on the node."""
+"""Messaging for clients without an SDK: publishing, delayed records, and consumers that run on the node.
+
+Start with `publishing/publish_service.py`, `delays/delay_service.py` or `consumers/hosted_consumer.py`.
+"""

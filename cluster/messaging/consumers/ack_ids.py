@@ -9,9 +9,10 @@ _READING = re.compile(r"[0-9]{1,10}-[0-9a-f]{1,12}-[0-9]{1,10}")
 
 
 class AckId(NamedTuple):
-    """The record that an ack id refers to. reading: the name of the InFlightRecords that have it."""
+    """The record that an ack id refers to."""
 
     reading: str
+    """The name of the `InFlightRecords` that have delivered it."""
     offset: int
 
     @property

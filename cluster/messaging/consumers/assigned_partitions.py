@@ -105,8 +105,10 @@ class AssignedPartitions:
 
     def start_reading(self, partitions: Iterable[MemberPartition]) -> None:
         """Start a worker for each newly assigned partition, unless the client lacks the rights for its topic."""
-        for each in partitions:
-            source = SourcePartition(self._options.subscription.group, self._topic(each.topic_id), each.partition)
+        for partition in partitions:
+            source = SourcePartition(
+                self._options.subscription.group, self._topic(partition.topic_id), partition.partition
+            )
             if self._node.authorizer.enabled and not self._may_read(source.topic):
                 continue
             owner = NodePartitionOwner(
@@ -120,8 +122,8 @@ class AssignedPartitions:
                 latest=self._options.latest,
             )
             worker = PartitionWorker(source, self._settings, owner, self._logs, self._dead_letters, self._clock)
-            self._workers[each] = worker
-            self._worker_tasks[each] = self._tasks.create_task(self._run(worker))
+            self._workers[partition] = worker
+            self._worker_tasks[partition] = self._tasks.create_task(self._run(worker))
         self._changed()
 
     def _may_read(self, topic: str) -> bool:
@@ -130,13 +132,17 @@ class AssignedPartitions:
         The assignment proves neither: any client with READ for the group can send a heartbeat in this member's name,
         and the member for Pull has the broker's rights.
         """
-        wanted = self._options.subscription
-        is_subscribed = bool(compiled(wanted.pattern).fullmatch(topic)) if wanted.pattern else topic in wanted.topics
+        subscription = self._options.subscription
+        is_subscribed = (
+            bool(compiled(subscription.pattern).fullmatch(topic))
+            if subscription.pattern
+            else topic in subscription.topics
+        )
         return is_subscribed and self._rights.may_consume(topic)
 
     def _topic(self, topic_id: UUID) -> str:
-        found = self._node.metadata_view.image.topics_by_id.get(topic_id)
-        return found.name if found is not None else ""
+        topic = self._node.metadata_view.image.topics_by_id.get(topic_id)
+        return topic.name if topic is not None else ""
 
     async def _run(self, worker: PartitionWorker) -> None:
         """Run a worker. If its retry log cannot be created, try again, so that other partitions are not affected."""
@@ -164,11 +170,13 @@ class AssignedPartitions:
         self, partitions: Iterable[MemberPartition] | None = None, max_wait_s: float = REVOKED_MAX_WAIT_S
     ) -> None:
         """Release partitions, None for all. The client has `max_wait_s` to acknowledge the records that it has."""
-        wanted = tuple(self._workers) if partitions is None else partitions
-        stopping = [each for each in wanted if each in self._workers and each not in self._stopping]
+        requested = tuple(self._workers) if partitions is None else partitions
+        stopping = [
+            partition for partition in requested if partition in self._workers and partition not in self._stopping
+        ]
         self._stopping.update(stopping)
         try:
-            await asyncio.gather(*(self._stop_reading(each, max_wait_s) for each in stopping))
+            await asyncio.gather(*(self._stop_reading(partition, max_wait_s) for partition in stopping))
         finally:
             self._stopping.difference_update(stopping)
         self._changed()
@@ -177,12 +185,12 @@ class AssignedPartitions:
         """Drop partitions that other consumers already own."""
         await self.stop_reading(partitions, 0)
 
-    async def _stop_reading(self, which: MemberPartition, max_wait_s: float) -> None:
-        worker, task = self._workers[which], self._worker_tasks[which]
+    async def _stop_reading(self, partition: MemberPartition, max_wait_s: float) -> None:
+        worker, task = self._workers[partition], self._worker_tasks[partition]
         committed = await worker.leave(max_wait_s)
         task.cancel()
         await asyncio.wait((task,))
-        del self._workers[which], self._worker_tasks[which]
+        del self._workers[partition], self._worker_tasks[partition]
         self._refusals.pop(worker, None)
         self._records.close_partition(worker.source[1:], committed=committed)
 

@@ -21,7 +21,7 @@ class BatchUnpacker:
     """Decodes batches. One that cannot be decoded yields its placeholder."""
 
     def __init__(self, batches: Buffer, offset: int, where: str) -> None:
-        """offset: earlier records are skipped. where: the partition, such as orders-0."""
+        """Skip the records before `offset`. `where` names the partition in messages, such as orders-0."""
         self._batches = memoryview(batches)
         self._headers = iter_headers(self._batches)
         self._offset = offset
@@ -34,14 +34,14 @@ class BatchUnpacker:
 
         Raises CorruptBatchError for a wrong checksum.
         """
-        found: list[Record] = []
+        records: list[Record] = []
         opened, yield_budget = 0, YieldBudget()
-        while len(found) < MAX_RECORDS_PER_STEP and not (found and opened >= MAX_BATCHES_PER_STEP):
+        while len(records) < MAX_RECORDS_PER_STEP and not (records and opened >= MAX_BATCHES_PER_STEP):
             # A reader that continues in the middle of a batch skips the records before its offset.
             await yield_budget.pause()
-            taken = self._take_records(MAX_RECORDS_PER_STEP - len(found))
-            found += (each for each in taken if each.offset >= self._offset)
-            if taken:
+            portion = self._take_records(MAX_RECORDS_PER_STEP - len(records))
+            records += (record for record in portion if record.offset >= self._offset)
+            if portion:
                 continue
             following = next(self._headers, None)
             if following is None:
@@ -50,19 +50,19 @@ class BatchUnpacker:
                 break
             await self._open(*following)
             opened += 1
-        return found
+        return records
 
-    def _take_records(self, most: int) -> list[Record]:
+    def _take_records(self, max_records: int) -> list[Record]:
         """Return records of the open batch, or none at its end."""
-        taken: list[Record] = []
+        records: list[Record] = []
         try:
-            for each in islice(self._records, most):
-                taken.append(each)  # noqa: PERF402 - records before an unreadable one are kept
+            for record in islice(self._records, max_records):
+                records.append(record)  # noqa: PERF402 - records before an unreadable one are kept
         except UNREADABLE as error:
             assert self._open_batch is not None, "records come from an open batch"
-            taken.append(placeholder(self._where, *self._open_batch, error))
+            records.append(placeholder(self._where, *self._open_batch, error))
             self._records = iter(())
-        return taken
+        return records
 
     async def _open(self, position: int, header: BatchHeader) -> None:
         if header.is_control or header.last_offset < self._offset:

@@ -16,7 +16,7 @@ PRIORITIES_MAX = 100
 
 
 def checked_priorities(priorities: Mapping[str, int], topics: Collection[str]) -> dict[str, int]:
-    """Return a request's priorities. topics: those that it reads, none for a pattern. Raises InvalidRequestError."""
+    """Return a request's priorities, given its topics, or none for a pattern. Raises InvalidRequestError."""
     if len(priorities) > PRIORITIES_MAX:
         raise InvalidRequestError(f"there are {len(priorities)} priorities; the maximum is {PRIORITIES_MAX}")
     if topics and (unknown := priorities.keys() - set(topics)):
@@ -25,22 +25,22 @@ def checked_priorities(priorities: Mapping[str, int], topics: Collection[str]) -
 
 
 class ConsumerOptions(NamedTuple):
-    """The options that a client has requested.
-
-    latest: start at the end of a partition for which the group has no committed offset. by_key: deliver the next record
-    of a key only after the previous one is acknowledged. max_deliveries: 0 for no limit. priorities: by topic.
-    clients_wait: each acknowledgement is a call that waits for its commit, so the pause between commits is shorter.
-    """
+    """The options that a client has requested."""
 
     subscription: GroupSubscription
     latest: bool
+    """Start at the end of a partition for which the group has no committed offset."""
     by_key: bool
+    """Deliver the next record of a key only after the previous one is acknowledged."""
     max_records: int
     max_bytes: int
     max_deliveries: int
+    """0 for no limit."""
     priorities: Mapping[str, int] = MappingProxyType({})
+    """By topic."""
     dead_letter_expired: bool = False
     clients_wait: bool = False
+    """Each acknowledgement is a call that waits for its commit, so the pause between commits is shorter."""
 
     def dispatch_settings(self) -> DispatchSettings:
         """Return the settings for dispatchers.

@@ -31,7 +31,7 @@ class ConsumerRegistry:
     """Runs consumers until they have left their groups. Their clients need not wait for that."""
 
     def __init__(self, dependencies: ConsumerDependencies, memory: int | None) -> None:
-        """memory: the process's memory limit in bytes, None for no limit."""
+        """`memory` is the process's memory limit in bytes, or None if it has none."""
         self._dependencies = dependencies
         self.record_memory = RecordMemory(DEFAULT_BYTES if memory is None else memory // 8)
         """The memory for the records of all consumers."""
@@ -56,7 +56,7 @@ class ConsumerRegistry:
     def supervise(self, work: Coroutine[Any, Any, None], name: str) -> None:
         """Run a background task for consumers. Raises NotServingError.
 
-        An unexpected exception ends only this task. name: a member or a group, for the log.
+        An unexpected exception ends only this task, and is logged with `name`, such as that of a member or a group.
         """
         if self._tasks is None:
             work.close()
@@ -75,12 +75,12 @@ class ConsumerRegistry:
         """Return an id that is unique over all nodes and restarts."""
         return f"{self._dependencies.rng.getrandbits(96):x}"
 
-    def open(self, caller: Caller, terms: ConsumerOptions) -> HostedConsumer:
+    def open(self, caller: Caller, options: ConsumerOptions) -> HostedConsumer:
         """Start a consumer, which reads until its `leave`. Raises NotServingError."""
         self.check_open()
         if not self._dependencies.lease.in_service:
             raise NotServingError("this node has no lease from its cluster: try another one")
-        consumer = HostedConsumer(self._dependencies, caller, terms, self.record_memory)
+        consumer = HostedConsumer(self._dependencies, caller, options, self.record_memory)
         self.supervise(self._run(consumer), consumer.member_id)
         return consumer
 
@@ -126,8 +126,8 @@ class ConsumerRegistry:
 
     def wake(self, member_ids: Iterable[str]) -> None:
         """Wake members because their coordinator has news for them."""
-        for each in member_ids:
-            consumer = self._consumers.get(each)
+        for member_id in member_ids:
+            consumer = self._consumers.get(member_id)
             if consumer is not None:
                 consumer.wake()
 

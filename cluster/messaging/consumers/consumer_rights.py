@@ -15,7 +15,7 @@ from ottla.retries import topic_names
 
 
 class ConsumerRights:
-    """Checks one client's rights for one group. request: its row in the table of required rights."""
+    """Checks one client's rights for one group. `request` names a row in the table of required rights."""
 
     __slots__ = ("_authorizer", "_caller", "_checked", "_group", "_metadata", "_request")
 

@@ -23,7 +23,7 @@ from ottla.wire.messages.offset_commit import (
     OffsetCommitRequestTopic,
 )
 
-MOVING = frozenset(
+COORDINATOR_MOVING = frozenset(
     {
         ErrorCode.NOT_COORDINATOR,
         ErrorCode.COORDINATOR_NOT_AVAILABLE,
@@ -43,11 +43,12 @@ class MemberRef(NamedTuple):
 
 
 class PartitionOffset(NamedTuple):
-    """A group's position in a partition. offset: -1 if the group has none."""
+    """A group's position in a partition."""
 
     topic: str
     partition: int
     offset: int
+    """-1 if the group has none."""
     metadata: str
 
 
@@ -100,61 +101,60 @@ class GroupCoordinatorClient:
         *,
         seen: int = -1,
     ) -> ConsumerGroupHeartbeatResponse:
-        """Send a member's heartbeat to the coordinator and return the answer.
+        """Send a member's heartbeat, which the coordinator answers once it has applied the metadata offset `seen`.
 
-        seen: the metadata offset that the coordinator must have applied before it answers. Raises the errors of
-        `RpcEndpoint.call_target`.
+        Raises the errors of `RpcEndpoint.call_target`.
         """
-        asked = _CoordinatorQuery(caller, heartbeat=(request, client), seen=seen)
-        answer = await self._coordinators.call_target(asked, max_wait_s)
+        query = _CoordinatorQuery(caller, heartbeat=(request, client), seen=seen)
+        answer = await self._coordinators.call_target(query, max_wait_s)
         assert answer.heartbeat is not None
         return answer.heartbeat
 
     async def positions(
-        self, caller: Caller, who: MemberRef, partitions: Sequence[tuple[str, int]], max_wait_s: float
+        self, caller: Caller, member: MemberRef, partitions: Sequence[tuple[str, int]], max_wait_s: float
     ) -> Sequence[PartitionOffset]:
         """Return the group's committed positions, in the order of `partitions`. Raises the errors of `heartbeat`."""
-        asked = _CoordinatorQuery(caller, positions=(who, partitions))
-        return (await self._coordinators.call_target(asked, max_wait_s)).positions
+        query = _CoordinatorQuery(caller, positions=(member, partitions))
+        return (await self._coordinators.call_target(query, max_wait_s)).positions
 
     async def commit(
-        self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset], max_wait_s: float
+        self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset], max_wait_s: float
     ) -> Sequence[int]:
         """Commit positions and return a Kafka error code for each. Raises the errors of `heartbeat`."""
-        asked = _CoordinatorQuery(caller, commit=(who, positions))
-        return (await self._coordinators.call_target(asked, max_wait_s)).codes
+        query = _CoordinatorQuery(caller, commit=(member, positions))
+        return (await self._coordinators.call_target(query, max_wait_s)).codes
 
-    async def handle_rpc(self, asked: _CoordinatorQuery) -> _CoordinatorAnswer:
+    async def handle_rpc(self, query: _CoordinatorQuery) -> _CoordinatorAnswer:
         """Answer another node's request for a group that this node coordinates."""
-        caller = asked.caller
-        if asked.heartbeat is not None:
-            request, client = asked.heartbeat
-            await self._metadata.applied(asked.seen)
+        caller = query.caller
+        if query.heartbeat is not None:
+            request, client = query.heartbeat
+            await self._metadata.applied(query.seen)
             return _CoordinatorAnswer(heartbeat=await self._groups.consumer_heartbeat(caller, request, client))
-        if asked.positions is not None:
-            who, partitions = asked.positions
-            return _CoordinatorAnswer(positions=self._positions(caller, who, partitions))
-        if asked.commit is not None:
-            return _CoordinatorAnswer(codes=await self._commit(caller, *asked.commit))
+        if query.positions is not None:
+            member, partitions = query.positions
+            return _CoordinatorAnswer(positions=self._positions(caller, member, partitions))
+        if query.commit is not None:
+            return _CoordinatorAnswer(codes=await self._commit(caller, *query.commit))
         return _CoordinatorAnswer()
 
     def _positions(
-        self, caller: Caller, who: MemberRef, partitions: Sequence[tuple[str, int]]
+        self, caller: Caller, member: MemberRef, partitions: Sequence[tuple[str, int]]
     ) -> list[PartitionOffset]:
         # This needs no `confirm_coordinators`: the member's node has just got the partitions from this coordinator or
         # an earlier one, and its metadata never goes back to a replaced one.
-        found = self._groups.positions(
+        offsets = self._groups.positions(
             caller,
-            who.group,
-            [OffsetPartition(*each) for each in partitions],
-            member_id=who.member_id,
-            member_epoch=who.epoch,
+            member.group,
+            [OffsetPartition(*partition) for partition in partitions],
+            member_id=member.member_id,
+            member_epoch=member.epoch,
             require_stable=True,
         )
-        check_stable(who.group, found)
-        return [PartitionOffset(*where, each.offset, each.metadata) for where, each in found.items()]
+        check_stable(member.group, offsets)
+        return [PartitionOffset(*where, committed.offset, committed.metadata) for where, committed in offsets.items()]
 
-    async def _commit(self, caller: Caller, who: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:
+    async def _commit(self, caller: Caller, member: MemberRef, positions: Sequence[PartitionOffset]) -> Sequence[int]:
         topics: dict[str, list[OffsetCommitRequestPartition]] = {}
         yield_budget = YieldBudget()
         for topic, partition, offset, metadata in positions:
@@ -167,9 +167,9 @@ class GroupCoordinatorClient:
         answer = await self._groups.commit(
             caller,
             OffsetCommitRequest(
-                group_id=who.group,
-                generation_id_or_member_epoch=who.epoch,
-                member_id=who.member_id,
+                group_id=member.group,
+                generation_id_or_member_epoch=member.epoch,
+                member_id=member.member_id,
                 topics=tuple(
                     OffsetCommitRequestTopic(name=name, partitions=tuple(partitions))
                     for name, partitions in topics.items()
@@ -177,9 +177,11 @@ class GroupCoordinatorClient:
             ),
         )
         codes = {
-            (topic.name, each.partition_index): each.error_code for topic in answer.topics for each in topic.partitions
+            (topic.name, partition.partition_index): partition.error_code
+            for topic in answer.topics
+            for partition in topic.partitions
         }
-        if not MOVING.isdisjoint(codes.values()):
+        if not COORDINATOR_MOVING.isdisjoint(codes.values()):
             # The commit will soon succeed. Returned as an error code, this would look like the loss of the partition.
-            raise CoordinatorNotAvailableError(f"the coordinator of group {who.group} is changing: try again")
+            raise CoordinatorNotAvailableError(f"the coordinator of group {member.group} is changing: try again")
         return [codes[topic, partition] for topic, partition, _, _ in positions]

@@ -24,9 +24,9 @@ from ottla.wire.messages.consumer_group_heartbeat import ConsumerGroupHeartbeatR
 
 log = get_logger("consumers")
 
-ASK_MAX_WAIT_S = 30.0
+HEARTBEAT_MAX_WAIT_S = 30.0
 LEAVE_MAX_WAIT_S = 5.0
-SOONEST_S = 0.005
+MIN_INTERVAL_S = 0.005
 """The shortest time between two heartbeats of a member."""
 FENCED = (ErrorCode.FENCED_MEMBER_EPOCH, ErrorCode.UNKNOWN_MEMBER_ID, ErrorCode.GROUP_ID_NOT_FOUND)
 
@@ -61,24 +61,24 @@ class HostedGroupMember:
         service_epoch: ServiceEpoch,
         caller: Caller,
         member_id: str,
-        wanted: GroupSubscription,
+        subscription: GroupSubscription,
         rng: random.Random,
     ) -> None:
         self.member_id = member_id
         self._groups = groups
         self._join_limiter = join_limiter
         self._service_epoch = service_epoch
-        self._confirmed_in = 0
+        self._confirmed_epoch = 0
         self._caller = caller
         self._client = MemberClient(caller.client_id or "grpc", f"/{caller.host}")
-        self._membership = MemberProtocol(member_id, wanted)
+        self._membership = MemberProtocol(member_id, subscription)
         self._rng = rng
         self._woken = asyncio.Event()
 
     @property
     def ref(self) -> MemberRef:
         """Return the member's current identity for the coordinator."""
-        return MemberRef(self._membership.wanted.group, self.member_id, self._membership.epoch)
+        return MemberRef(self._membership.subscription.group, self.member_id, self._membership.epoch)
 
     @property
     def has_partitions(self) -> bool:
@@ -88,7 +88,7 @@ class HostedGroupMember:
     @property
     def is_certain(self) -> bool:
         """Return whether the coordinator has confirmed the member since this node last lacked a lease."""
-        return self._service_epoch.is_in(self._confirmed_in)
+        return self._service_epoch.is_in(self._confirmed_epoch)
 
     def wake(self) -> None:
         """Send a heartbeat soon, because the coordinator has news."""
@@ -114,14 +114,14 @@ class HostedGroupMember:
                     await owner.lose(membership.fenced())
                     continue
                 change = membership.answered(request, answer)
-                if service_epoch != self._confirmed_in:
-                    self._confirmed_in = service_epoch
+                if service_epoch != self._confirmed_epoch:
+                    self._confirmed_epoch = service_epoch
                     owner.membership_confirmed()
                 if change.begin:
                     owner.start_reading(change.begin)
                 if change.end:
                     tasks.create_task(self._stop_reading(owner, change.end))
-                await asyncio.sleep(SOONEST_S)
+                await asyncio.sleep(MIN_INTERVAL_S)
                 if not membership.needs_heartbeat:
                     with suppress(TimeoutError):
                         # Jitter spreads the heartbeats of members that joined together.
@@ -134,7 +134,7 @@ class HostedGroupMember:
         joins = request.member_epoch == JOINING
         async with self._join_limiter.turn() if joins else nullcontext():
             return await self._groups.heartbeat(
-                self._caller, request, self._client, ASK_MAX_WAIT_S, seen=self._service_epoch.offset
+                self._caller, request, self._client, HEARTBEAT_MAX_WAIT_S, seen=self._service_epoch.offset
             )
 
     async def _stop_reading(self, owner: AssignmentListener, partitions: frozenset[MemberPartition]) -> None:

@@ -28,23 +28,23 @@ class GroupTopics:
 
     def __init__(self, admin: AdminService) -> None:
         self._admin = admin
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     async def create_retry_log(self, group: str, topic: str) -> None:
         """Create a retry log with as many partitions as the topic.
 
         Raises UnknownTopicError and the controller's refusals.
         """
-        async with self._turn:
-            model = self._admin.image.topics_by_name.get(topic)
-            if model is None:
+        async with self._lock:
+            source = self._admin.image.topics_by_name.get(topic)
+            if source is None:
                 raise UnknownTopicError(f"there is no topic {topic!r} any more")
-            name, partitions = topic_names.retry_log(group, topic), len(model.partitions)
-            found = self._admin.image.topics_by_name.get(name)
-            if found is None:
+            name, partitions = topic_names.retry_log(group, topic), len(source.partitions)
+            retry_log = self._admin.image.topics_by_name.get(name)
+            if retry_log is None:
                 await self._create_topic(name, partitions)
-                found = self._admin.image.topics_by_name.get(name)
-            if found is not None and len(found.partitions) < partitions:
+                retry_log = self._admin.image.topics_by_name.get(name)
+            if retry_log is not None and len(retry_log.partitions) < partitions:
                 log.warning(
                     "a topic has more partitions now: keys have moved, and newer records may overtake waiting ones",
                     topic=topic,
@@ -56,13 +56,13 @@ class GroupTopics:
     async def create_dead_letter_topic(self, group: str) -> None:
         """Create a dead-letter topic with one partition. Raises the controller's refusals."""
         name = topic_names.dead_letters(group)
-        async with self._turn:
+        async with self._lock:
             if name not in self._admin.image.topics_by_name:
                 await self._create_topic(name, 1)
 
     async def _create_topic(self, name: str, partitions: int) -> None:
-        wanted = NewTopic(name=name, partitions=partitions, configs=CONFIGS)
-        reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(wanted,)), CREATE_S)
+        topic = NewTopic(name=name, partitions=partitions, configs=CONFIGS)
+        reply = await self._admin.change(THIS_BROKER, CreateTopics(topics=(topic,)), CREATE_S)
         assert isinstance(reply, TopicsCreated), reply
         refusal = reply.topics[0].refusal
         if refusal is not None and refusal.code != ErrorCode.TOPIC_ALREADY_EXISTS:

@@ -60,25 +60,25 @@ class HostedConsumer:
         """Run until `leave`, or until the group refuses the consumer."""
         async with asyncio.TaskGroup() as tasks:
             self.partitions.open(tasks)
-            working = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
+            heartbeats = tasks.create_task(self._member.run_heartbeats(self.partitions, self.state.fail))
             committing = tasks.create_task(
                 self.commits.run_offset_commits(self.partitions.workers, clients_wait=self._options.clients_wait)
             )
             leaving = tasks.create_task(self._leaving.wait())
             try:
-                await asyncio.wait((working, leaving), return_when=asyncio.FIRST_COMPLETED)
-                await self._leave_group(working)
+                await asyncio.wait((heartbeats, leaving), return_when=asyncio.FIRST_COMPLETED)
+                await self._leave_group(heartbeats)
             finally:
                 leaving.cancel()
                 committing.cancel()
                 self.partitions.cancel_workers()
 
-    async def _leave_group(self, working: asyncio.Task[None]) -> None:
+    async def _leave_group(self, heartbeats: asyncio.Task[None]) -> None:
         if not self.partitions:
             await self._node.join_limiter.end()
-        was_member = not working.done()
-        working.cancel()
-        await asyncio.wait((working,))
+        was_member = not heartbeats.done()
+        heartbeats.cancel()
+        await asyncio.wait((heartbeats,))
         # A member without partitions may skip the leave request: the next member sweep removes it.
         must_leave = self.partitions or self._member.has_partitions
         with suppress(TimeoutError):

@@ -32,17 +32,16 @@ NACKED = FailureReason(message="not acknowledged by its consumer")
 
 
 class DeliveredRecord(NamedTuple):
-    """A record on its way to a client.
-
-    size: its memory in bytes. alone: no other record may be in flight with it (`HandlerCall`).
-    """
+    """A record on its way to a client."""
 
     source: SourcePartition
     record: Record
     attempt: int
     ack_id: str
     size: int
+    """Its memory in bytes."""
     alone: bool = False
+    """Whether no other record may be in flight with it (`HandlerCall`)."""
 
 
 class InFlightLimit:
@@ -90,26 +89,28 @@ class InFlightRecords:
         memory: RecordMemory,
         queue: "ReadyPartitions",
     ) -> None:
-        """name: unique in the cluster."""
+        """`name` begins each ack id, so it must be unique in the cluster."""
         self.name = name
         self.dispatcher = dispatcher
         self._reader = reader
         self._limit = limit
         self._memory = memory
-        self._counted = 0
+        self._counted_bytes = 0
         memory.partitions += 1
         self._queue = queue
         self._in_flight: dict[str, DeliveredRecord] = {}
         """By ack id."""
         self._fetched: deque[tuple[HandlerCall, Record]] = deque()
         self._fetching: dict[asyncio.Task[None], HandlerCall] = {}
-        self._moved, self._empty = asyncio.Event(), asyncio.Event()
+        self._changed, self._empty = asyncio.Event(), asyncio.Event()
         self._closed = False
         self._found_nothing = False
         """Whether the client has asked for a record in vain since the last read."""
         self.failed: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        # Not in the consumer's TaskGroup, where an error would end all its partitions. `drain` cancels this task, and
+        # its error reaches the partition's worker through `failed`.
         self._feeding: asyncio.Task[None] | None = asyncio.get_running_loop().create_task(self._feed())
-        self._feeding.add_done_callback(self._ended)
+        self._feeding.add_done_callback(self._on_task_done)
 
     @property
     def busy(self) -> int:
@@ -120,8 +121,8 @@ class InFlightRecords:
         """Check for records to deliver, and whether `drain` may end."""
         if not self._in_flight:
             self._empty.set()
-        self._count()
-        self._moved.set()
+        self._update_memory()
+        self._changed.set()
         if not self._closed:
             self._queue.mark_ready(self)
 
@@ -151,12 +152,13 @@ class InFlightRecords:
             elif (call := self.dispatcher.begin_call()) is None:
                 if not self._found_nothing:
                     self._found_nothing = True
-                    self._moved.set()
+                    self._changed.set()
                 break
             elif (buffered := self.dispatcher.buffered_record(call.offset)) is None:
+                # Supervised like `_feeding`, and for the same reason.
                 task = asyncio.get_running_loop().create_task(self._fetch(call))
                 self._fetching[task] = call
-                task.add_done_callback(self._ended)
+                task.add_done_callback(self._on_task_done)
                 continue
             else:
                 run, record = call, buffered
@@ -230,7 +232,7 @@ class InFlightRecords:
     def abandon(self, unsent: DeliveredRecord | None, *, alone: bool) -> None:
         """End deliveries to a client that has disconnected.
 
-        All its records count as delivered except `unsent`. alone: it had only one record.
+        All its records count as delivered except `unsent`. `alone` says that it had only one record.
         """
         for delivery in tuple(self._in_flight.values()):
             if delivery is not unsent:
@@ -245,9 +247,9 @@ class InFlightRecords:
     async def drain(self, max_wait_s: float) -> None:
         """Deliver nothing more and wait for acknowledgements. The remaining records go to other consumers."""
         self._closed = True
-        for each in (self._feeding, *self._fetching):
-            if each is not None:
-                each.cancel()
+        for task in (self._feeding, *self._fetching):
+            if task is not None:
+                task.cancel()
         if self._in_flight and max_wait_s > 0:
             self._empty.clear()
             try:
@@ -260,29 +262,31 @@ class InFlightRecords:
                     records=len(self._in_flight),
                 )
         runs = (*self._fetching.values(), *(run for run, _ in self._fetched))
-        out, self._in_flight = self._in_flight, {}
+        in_flight, self._in_flight = self._in_flight, {}
         self._fetching.clear()
         self._fetched.clear()
-        for delivery in out.values():
+        for delivery in in_flight.values():
             self._limit.refund(delivery.size)
         # A record that was just fetched may be in both collections.
-        for offset in dict.fromkeys((*(run.offset for run in runs), *(sent.record.offset for sent in out.values()))):
+        for offset in dict.fromkeys(
+            (*(run.offset for run in runs), *(sent.record.offset for sent in in_flight.values()))
+        ):
             self.dispatcher.returned(offset)
 
     def release(self) -> None:
         """Release the memory of the records after `drain`, when nothing more is written for the partition."""
         self.dispatcher.close()
-        if self._counted >= 0:
+        if self._counted_bytes >= 0:
             self._memory.partitions -= 1
-            self._memory.forget(self._queue, self._moved)
-            self._memory.change(self._queue, -self._counted)
-            self._counted = -1
+            self._memory.forget(self._queue, self._changed)
+            self._memory.change(self._queue, -self._counted_bytes)
+            self._counted_bytes = -1
 
-    def _count(self) -> None:
+    def _update_memory(self) -> None:
         """Update the node's memory budget."""
         held = self.dispatcher.buffered.size
-        if self._counted not in (held, -1):
-            change, self._counted = held - self._counted, held
+        if self._counted_bytes not in (held, -1):
+            change, self._counted_bytes = held - self._counted_bytes, held
             self._memory.change(self._queue, change)
 
     @property
@@ -294,19 +298,19 @@ class InFlightRecords:
     async def _feed(self) -> None:
         while True:
             while self._has_read_ahead:
-                self._moved.clear()
-                await self._moved.wait()
+                self._changed.clear()
+                await self._changed.wait()
             while not self.dispatcher.room or not self._memory.admits(self._queue, self.dispatcher.buffered.size):
                 if self.dispatcher.report_hot_key():
                     self._queue.counters.hot_keys += 1
-                self._moved.clear()
-                self._memory.wake_later(self._queue, self._moved)
-                await self._moved.wait()
-            self._memory.forget(self._queue, self._moved)
+                self._changed.clear()
+                self._memory.wake_later(self._queue, self._changed)
+                await self._changed.wait()
+            self._memory.forget(self._queue, self._changed)
             self.dispatcher.feed(self._admitted(await self._reader.advance()))
             self.dispatcher.skip_to(self._reader.position)
             self._found_nothing = False
-            self._count()
+            self._update_memory()
             # Yield, because a long log would delay other tasks.
             await asyncio.sleep(0)
 
@@ -317,7 +321,7 @@ class InFlightRecords:
             return ()
         return records
 
-    def _ended(self, task: "asyncio.Task[None]") -> None:
+    def _on_task_done(self, task: "asyncio.Task[None]") -> None:
         self._fetching.pop(task, None)
         if task is self._feeding:
             # A cancelled task refers to this object. Breaking the reference cycle frees the memory at once.

@@ -8,7 +8,7 @@ from ottla.cluster.event_loop.round_limiter import RoundLimiter
 
 MAX_CONCURRENT_JOINS = 4
 """The number of slots. When the cluster is busy, each join takes longer, so fewer complete per second."""
-LONGEST_S = 0.5
+MAX_HOLD_S = 0.5
 """A join whose coordinator does not answer releases its slot after this time."""
 
 
@@ -26,11 +26,11 @@ class JoinLimiter:
             await self._slots.acquire()
         with ExitStack() as slot:
             slot.callback(self._slots.release)
-            late = asyncio.get_running_loop().call_later(LONGEST_S, slot.close)
+            timer = asyncio.get_running_loop().call_later(MAX_HOLD_S, slot.close)
             try:
                 yield
             finally:
-                late.cancel()
+                timer.cancel()
 
     async def end(self) -> None:
         """Wait for a slot to clean up a consumer without partitions."""

@@ -28,13 +28,12 @@ SWEEP_LOOP_SHARE = 0.1
 
 
 class MemberNotification(msgspec.Struct, frozen=True, array_like=True):
-    """A message to the members on one node.
-
-    wake: members that should send a heartbeat. expected: members that should exist there.
-    """
+    """A message to the members on one node."""
 
     wake: Sequence[str] = ()
+    """The members that should send a heartbeat."""
     expected: Sequence[str] = ()
+    """The members that should exist there."""
 
 
 NOTIFY_MEMBERS: RpcMethod[MemberNotification, list[str]] = RpcMethod(
@@ -46,19 +45,19 @@ NOTIFY_MEMBERS: RpcMethod[MemberNotification, list[str]] = RpcMethod(
 class MemberNotifier:
     """Wakes members on any node and reports those that no longer exist. The next sweep repeats lost messages."""
 
-    def __init__(self, coordinators: Coordinators, deliveries: ConsumerRegistry, peers: PeerRpc) -> None:
+    def __init__(self, coordinators: Coordinators, registry: ConsumerRegistry, peers: PeerRpc) -> None:
         self._coordinators = coordinators
-        self._deliveries = deliveries
+        self._registry = registry
         self._nodes = peers.register(NOTIFY_MEMBERS, self)
 
     def wake_members(self, notification: Mapping[int, Sequence[str]]) -> None:
-        """Wake members. notification: by node, the ids of members that should send a heartbeat."""
+        """Ask members for a heartbeat, given their ids by node."""
         for node_id, member_ids in notification.items():
             with suppress(NotServingError):
-                self._deliveries.supervise(self._wake(node_id, member_ids), f"node {node_id}")
+                self._registry.supervise(self._wake(node_id, member_ids), f"node {node_id}")
 
     async def _wake(self, node_id: int, member_ids: Sequence[str]) -> None:
-        await self._ask(node_id, MemberNotification(wake=member_ids))
+        await self._notify(node_id, MemberNotification(wake=member_ids))
 
     async def run_member_sweeps(self) -> None:
         """Sweep the members of the groups coordinated here, a few groups at a time, until cancelled."""
@@ -75,20 +74,20 @@ class MemberNotifier:
         waking: dict[int, list[str]] = defaultdict(list)
         group_of: dict[str, str] = {}
         yield_budget = YieldBudget(SWEEP_LOOP_SHARE)
-        for each in members:
+        for member in members:
             await yield_budget.pause()
-            expected[each.node_id].append(each.member_id)
-            if each.needs_heartbeat:
-                waking[each.node_id].append(each.member_id)
-            group_of[each.member_id] = each.group_id
+            expected[member.node_id].append(member.member_id)
+            if member.needs_heartbeat:
+                waking[member.node_id].append(member.member_id)
+            group_of[member.member_id] = member.group_id
         for node_id, member_ids in expected.items():
             missing: dict[str, list[str]] = defaultdict(list)
-            for member_id in await self._ask(node_id, MemberNotification(waking[node_id], member_ids)):
+            for member_id in await self._notify(node_id, MemberNotification(waking[node_id], member_ids)):
                 missing[group_of[member_id]].append(member_id)
-            for group_id, those in missing.items():
-                self._coordinators.expire_members(group_id, those)
+            for group_id, missing_ids in missing.items():
+                self._coordinators.expire_members(group_id, missing_ids)
 
-    async def _ask(self, node_id: int, notification: MemberNotification) -> Sequence[str]:
+    async def _notify(self, node_id: int, notification: MemberNotification) -> Sequence[str]:
         """Return the expected members that the node does not have; none if it does not answer."""
         try:
             return await self._nodes.call(node_id, notification, TIMEOUT_S)
@@ -98,5 +97,5 @@ class MemberNotifier:
 
     async def handle_rpc(self, notification: MemberNotification) -> list[str]:
         """Wake members, and return the expected members that are not here."""
-        self._deliveries.wake(notification.wake)
-        return [each for each in notification.expected if not self._deliveries.has(each)]
+        self._registry.wake(notification.wake)
+        return [member_id for member_id in notification.expected if not self._registry.has(member_id)]

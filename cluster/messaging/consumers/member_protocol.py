@@ -26,11 +26,12 @@ class MemberPartition(NamedTuple):
 
 
 class GroupSubscription(NamedTuple):
-    """A member's subscription. pattern: an RE2 expression that replaces `topics`, or empty."""
+    """A member's subscription."""
 
     group: str
     topics: tuple[str, ...]
     pattern: str
+    """An RE2 expression that replaces `topics`, or empty."""
     instance_id: str | None
     rebalance_timeout_ms: int
 
@@ -45,48 +46,48 @@ class AssignmentChange(NamedTuple):
 class MemberProtocol:
     """Creates heartbeat requests and applies the coordinator's answers."""
 
-    def __init__(self, member_id: str, wanted: GroupSubscription) -> None:
+    def __init__(self, member_id: str, subscription: GroupSubscription) -> None:
         self.member_id = member_id
-        self.wanted = wanted
+        self.subscription = subscription
         self.epoch = JOINING
-        self._has: frozenset[MemberPartition] = frozenset()
-        self._ending: frozenset[MemberPartition] = frozenset()
+        self._owned: frozenset[MemberPartition] = frozenset()
+        self._revoking: frozenset[MemberPartition] = frozenset()
         self._reported: frozenset[MemberPartition] | None = None
 
     @property
     def needs_heartbeat(self) -> bool:
         """Return whether a heartbeat should be sent before the next one is due."""
-        return self.epoch == JOINING or self._reported != self._has
+        return self.epoch == JOINING or self._reported != self._owned
 
     @property
     def has_partitions(self) -> bool:
         """Return whether other members must wait for this one to leave before they get its partitions."""
-        return bool(self._has) or self.wanted.instance_id is not None
+        return bool(self._owned) or self.subscription.instance_id is not None
 
     def request(self) -> ConsumerGroupHeartbeatRequest:
         """Return the next heartbeat.
 
         It is always complete. The answer then is, too, so a lost answer does no harm.
         """
-        wanted = self.wanted
+        subscription = self.subscription
         return ConsumerGroupHeartbeatRequest(
-            group_id=wanted.group,
+            group_id=subscription.group,
             member_id=self.member_id,
             member_epoch=self.epoch,
-            instance_id=wanted.instance_id,
-            rebalance_timeout_ms=wanted.rebalance_timeout_ms,
-            subscribed_topic_names=wanted.topics,
-            subscribed_topic_regex=wanted.pattern or None,
-            topic_partitions=_by_topic(self._has),
+            instance_id=subscription.instance_id,
+            rebalance_timeout_ms=subscription.rebalance_timeout_ms,
+            subscribed_topic_names=subscription.topics,
+            subscribed_topic_regex=subscription.pattern or None,
+            topic_partitions=_by_topic(self._owned),
         )
 
     def leaving(self) -> ConsumerGroupHeartbeatRequest:
         """Return the last heartbeat. A static member's partitions are kept for its return."""
         return ConsumerGroupHeartbeatRequest(
-            group_id=self.wanted.group,
+            group_id=self.subscription.group,
             member_id=self.member_id,
-            member_epoch=LEAVING if self.wanted.instance_id is None else LEAVING_STATIC,
-            instance_id=self.wanted.instance_id,
+            member_epoch=LEAVING if self.subscription.instance_id is None else LEAVING_STATIC,
+            instance_id=self.subscription.instance_id,
             topic_partitions=None,
         )
 
@@ -97,33 +98,33 @@ class MemberProtocol:
         self.epoch = answer.member_epoch
         if request.topic_partitions is not None:
             self._reported = frozenset(
-                MemberPartition(each.topic_id, number)
-                for each in request.topic_partitions
-                if each.topic_id is not None
-                for number in each.partitions
+                MemberPartition(topic.topic_id, number)
+                for topic in request.topic_partitions
+                if topic.topic_id is not None
+                for number in topic.partitions
             )
         if answer.assignment is None:
             return AssignmentChange(frozenset(), frozenset())
         target = frozenset(
-            MemberPartition(each.topic_id, number)
-            for each in answer.assignment.topic_partitions
-            if each.topic_id is not None
-            for number in each.partitions
+            MemberPartition(topic.topic_id, number)
+            for topic in answer.assignment.topic_partitions
+            if topic.topic_id is not None
+            for number in topic.partitions
         )
-        begin, end = target - self._has, self._has - target - self._ending
-        self._has |= begin
-        self._ending |= end
+        begin, end = target - self._owned, self._owned - target - self._revoking
+        self._owned |= begin
+        self._revoking |= end
         return AssignmentChange(begin, end)
 
     def ended(self, partitions: Iterable[MemberPartition]) -> None:
         """Record that these partitions are no longer read."""
         gone = frozenset(partitions)
-        self._has -= gone
-        self._ending -= gone
+        self._owned -= gone
+        self._revoking -= gone
 
     def fenced(self) -> frozenset[MemberPartition]:
         """Rejoin, because the group does not know this member any more. Returns the partitions that it owned."""
-        lost, self._has, self._ending = self._has, frozenset(), frozenset()
+        lost, self._owned, self._revoking = self._owned, frozenset(), frozenset()
         self.epoch, self._reported = JOINING, None
         return lost
 

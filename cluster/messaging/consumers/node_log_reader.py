@@ -35,15 +35,15 @@ class NodeLogReader:
     """Reads one partition from a start offset on; implements `LogReader`."""
 
     def __init__(self, dependencies: ConsumerDependencies, topic: str, partition: int, start: int | None) -> None:
-        """start: None for the first record."""
+        """Without `start`, reading begins at the first record."""
         self._node = dependencies
         self._topic = topic
         self._partition = partition
         self._next = start
         self.position = start or 0
         """All records before this offset were returned."""
-        self._unpacking = BatchUnpacker(b"", 0, "")
-        self._moved = asyncio.Event()
+        self._unpacker = BatchUnpacker(b"", 0, "")
+        self._changed = asyncio.Event()
         self._due: Due = {}
 
     async def read(self) -> Sequence[Record]:
@@ -55,12 +55,12 @@ class NodeLogReader:
     async def advance(self) -> Sequence[Record]:
         """Like `read`, but also return, without records, when `position` has passed markers or aborted records."""
         while True:
-            if records := await self._unpacking.next():
+            if records := await self._unpacker.next():
                 self.position = records[-1].offset + 1
                 return records
             if self._next is None:
-                ask = GetOffsetRange(self._topic, self._partition)
-                self._next = (await self._node.leaders.call(ask)).start
+                query = GetOffsetRange(self._topic, self._partition)
+                self._next = (await self._node.leaders.call(query)).start
             if self.position < self._next:
                 self.position = self._next
                 return ()
@@ -74,13 +74,13 @@ class NodeLogReader:
                 continue
             if len(batches):
                 where = f"{self._topic}-{self._partition}"
-                self._unpacking = BatchUnpacker(batches, self._next, where)
+                self._unpacker = BatchUnpacker(batches, self._next, where)
                 self._next = following
 
     def rewind(self, offset: int) -> None:
         """Drop what was read from this offset on, and read it again later."""
         self.position = self._next = offset
-        self._unpacking = BatchUnpacker(b"", 0, "")
+        self._unpacker = BatchUnpacker(b"", 0, "")
 
     def close(self) -> None:
         """Do nothing: a reader holds no resources."""
@@ -88,22 +88,22 @@ class NodeLogReader:
     async def _read_batches(self, offset: int) -> tuple[memoryview | bytes, int]:
         while (replica := self._own_replica()) is not None:
             request = FetchPosition(self._topic, self._partition, offset, -1, READ_BYTES)
-            found = await read_without_blocking(
+            fetched = await read_without_blocking(
                 partial(self._node.fetch.read, THIS_BROKER, request, READ_BYTES, reader=ANY_REPLICA)
             )
-            if found.error is not None:
+            if fetched.error is not None:
                 break
-            if len(found.batches):
-                return found.batches, found.next_offset
+            if len(fetched.batches):
+                return fetched.batches, fetched.next_offset
             await self._wait_for_records(replica)
-        asked = ReadBatches(self._topic, self._partition, offset, READ_BYTES, int(WAIT_S * 1000))
-        reply = await self._node.leaders.call(asked)
+        query = ReadBatches(self._topic, self._partition, offset, READ_BYTES, int(WAIT_S * 1000))
+        reply = await self._node.leaders.call(query)
         return reply.batches, reply.next_offset
 
     def _own_replica(self) -> Partition | None:
         """Return this node's replica if it is in sync."""
-        found = self._node.metadata_view.image.partition(self._topic, self._partition)
-        if found is None or self._node.incarnation.node_id not in found.isr:
+        registration = self._node.metadata_view.image.partition(self._topic, self._partition)
+        if registration is None or self._node.incarnation.node_id not in registration.isr:
             return None
         try:
             return self._node.fetch.partition(THIS_BROKER, self._topic, self._partition)
@@ -113,16 +113,16 @@ class NodeLogReader:
 
     async def _wait_for_records(self, replica: Partition) -> None:
         """Wait until the replica has new records or another node must be asked."""
-        self._moved.clear()
-        replica.on_commit.add(self._moved.set)
-        self._look_later()
+        self._changed.clear()
+        replica.on_commit.add(self._changed.set)
+        self._schedule_check()
         try:
-            await self._moved.wait()
+            await self._changed.wait()
         finally:
-            replica.on_commit.discard(self._moved.set)
+            replica.on_commit.discard(self._changed.set)
             self._due.pop(self, None)
 
-    def _look_later(self) -> None:
+    def _schedule_check(self) -> None:
         now_s = asyncio.get_running_loop().time()
         self._due = self._node.timetable.add(self, now_s, WAIT_S)
 
@@ -130,9 +130,9 @@ class NodeLogReader:
         """Wake up only if something has changed: thousands of readers wait, and a wake-up costs more than a check."""
         replica = self._own_replica()
         if replica is not None and replica.last_stable_offset == self._next:
-            self._look_later()
+            self._schedule_check()
         else:
-            self._moved.set()
+            self._changed.set()
 
     async def _skip_deleted(self, offset: int) -> None:
         """Continue at the first available record. Raises LogTruncatedError if the log ends before `offset`."""

@@ -71,9 +71,9 @@ class NodeLogs:
                     raise RecordGoneError(str(error)) from error
                 raise
             where = f"{topic}-{partition}"
-            found = await BatchUnpacker(reply.batches, offset, where).next()
-            if found or not reply.batches:
-                return found
+            records = await BatchUnpacker(reply.batches, offset, where).next()
+            if records or not reply.batches:
+                return records
             offset = reply.next_offset
 
     async def start(self, topic: str, partition: int) -> int:

@@ -39,7 +39,7 @@ class OffsetCommitter:
         member: HostedGroupMember,
         consumer_changed: asyncio.Event,
     ) -> None:
-        """consumer_changed: set when there may be something to send to the client."""
+        """`consumer_changed` is set when there may be something to send to the client."""
         self._groups = groups
         self._caller = caller
         self._group = group
@@ -70,18 +70,18 @@ class OffsetCommitter:
         """Report an acknowledgement that came too late."""
         self._lost.append(ack_id)
 
-    def close_partition(self, partition: Dispatcher, *, kept: bool) -> None:
+    def close_partition(self, partition: Dispatcher, *, committed: bool) -> None:
         """Settle the acknowledgements of a partition that is released or claimed again.
 
-        kept: whether the final position, which covers them all, was committed.
+        They count only if the final position, which covers them all, was `committed`.
         """
-        (self._acked if kept else self._lost).extend(self._uncommitted.pop(partition, ()))
+        (self._acked if committed else self._lost).extend(self._uncommitted.pop(partition, ()))
 
     def take_outcomes(self) -> tuple[list[str], list[str]]:
         """Return the acknowledgements that were committed or came too late since the last call."""
-        found = self._acked, self._lost
+        outcomes = self._acked, self._lost
         self._acked, self._lost = [], []
-        return found
+        return outcomes
 
     @property
     def have_outcomes(self) -> bool:
@@ -90,9 +90,9 @@ class OffsetCommitter:
 
     async def fetch_committed(self, topic: str, partition: int) -> tuple[int, str] | None:
         """Return the group's committed position and its metadata."""
-        who = MemberRef(self._group, "", -1)
-        (found,) = await self._groups.positions(self._caller, who, [(topic, partition)], MAX_WAIT_S)
-        return None if found.offset < 0 else (found.offset, found.metadata)
+        member = MemberRef(self._group, "", -1)
+        (position,) = await self._groups.positions(self._caller, member, [(topic, partition)], MAX_WAIT_S)
+        return None if position.offset < 0 else (position.offset, position.metadata)
 
     async def commit_now(self, topic: str, partition: int, position: tuple[int, str]) -> None:
         """Commit one position at once. Raises OttlaError when another member owns the partition."""
@@ -104,7 +104,7 @@ class OffsetCommitter:
     async def run_offset_commits(self, workers: Collection[PartitionWorker], *, clients_wait: bool = False) -> None:
         """Commit changed positions until cancelled. The changes during one commit share the next one.
 
-        workers: a view that follows the assignment. clients_wait: see `ConsumerOptions`.
+        `workers` must be a view that follows the assignment. `ConsumerOptions` explains `clients_wait`.
         """
         loop = asyncio.get_running_loop()
         while True:

@@ -26,9 +26,7 @@ class OutstandingRecords:
         priorities: Mapping[str, int],
         counters: ConsumerCounters,
     ) -> None:
-        """name: unique in the cluster. consumer_changed: set when there may be something to send to the client.
-        priorities: by topic.
-        """
+        """`name` must be unique in the cluster. `consumer_changed` is set when there may be something to send."""
         self._priorities = priorities
         self.counters = counters
         self._name = name
@@ -39,7 +37,7 @@ class OutstandingRecords:
         self._partitions: dict[str, InFlightRecords] = {}
         self._latest: dict[tuple[str, int], InFlightRecords] = {}
         self._ready = PriorityQueue[InFlightRecords]()
-        self._readings = 0
+        self._claim_count = 0
         self._held: DeliveredRecord | None = None
         self._last: DeliveredRecord | None = None
 
@@ -47,8 +45,10 @@ class OutstandingRecords:
 
     def open_partition(self, dispatcher: Dispatcher, reader: NodeLogReader) -> InFlightRecords:
         """Deliver records of a partition from now on."""
-        self._readings += 1
-        opened = InFlightRecords(f"{self._name}-{self._readings}", dispatcher, reader, self._limit, self._memory, self)
+        self._claim_count += 1
+        opened = InFlightRecords(
+            f"{self._name}-{self._claim_count}", dispatcher, reader, self._limit, self._memory, self
+        )
         where = dispatcher.source[1:]
         before = self._latest.get(where)
         if before is not None:
@@ -58,20 +58,20 @@ class OutstandingRecords:
         return opened
 
     def close_partition(self, where: tuple[str, int], *, committed: bool) -> None:
-        """Stop delivering a partition. committed: whether the offset after all acknowledged records was committed."""
+        """Stop delivering a partition. `committed` says whether the committed offset covers all acknowledgements."""
         closed = self._latest.pop(where, None)
         if closed is not None:
             self._forget(closed, committed=committed)
 
     def release_records(self) -> None:
         """Release the memory of all records."""
-        for each in tuple(self._partitions.values()):
-            self._forget(each, committed=False)
+        for partition in tuple(self._partitions.values()):
+            self._forget(partition, committed=False)
         # They refer to this object. Breaking the reference cycle frees their memory at once.
         self._latest.clear()
 
     def _forget(self, closed: InFlightRecords, *, committed: bool) -> None:
-        self._commits.close_partition(closed.dispatcher, kept=committed)
+        self._commits.close_partition(closed.dispatcher, committed=committed)
         del self._partitions[closed.name]
         self._ready.discard(closed, self._priority(closed))
         closed.release()
@@ -143,35 +143,35 @@ class OutstandingRecords:
     # Outcomes.
 
     def acknowledge(self, ack_ids: Iterable[str], *, through: bool = False) -> None:
-        """Acknowledge records. `OffsetCommitter.take_outcomes` reports when that is committed.
+        """Acknowledge records, and with `through` all earlier ones of their partitions. Raises InvalidRequestError.
 
-        through: acknowledge all earlier records of their partitions, too. Raises InvalidRequestError.
+        `OffsetCommitter.take_outcomes` reports when that is committed.
         """
         changed: dict[InFlightRecords, None] = {}
         try:
-            for text in ack_ids:
-                partition = self._partitions.get(reading_of(text))
+            for ack_id in ack_ids:
+                partition = self._partitions.get(reading_of(ack_id))
                 if partition is None:
-                    parse_ack_id(text)  # A malformed id is an error, not a late acknowledgement.
-                    self._commits.add_late_ack(text)
+                    parse_ack_id(ack_id)  # A malformed id is an error, not a late acknowledgement.
+                    self._commits.add_late_ack(ack_id)
                     continue
                 changed[partition] = None
                 if through:
-                    self.acknowledge(partition.ack_ids_before(parse_ack_id(text).offset))
-                if partition.acknowledge(text):
-                    self._commits.add_ack(partition.dispatcher, text)
+                    self.acknowledge(partition.ack_ids_before(parse_ack_id(ack_id).offset))
+                if partition.acknowledge(ack_id):
+                    self._commits.add_ack(partition.dispatcher, ack_id)
                 else:
-                    self._commits.add_late_ack(text)
+                    self._commits.add_late_ack(ack_id)
         finally:
             for partition in changed:
                 partition.wake()
         self._commit_and_wake_stream()
 
-    def nack(self, text: str, after_ms: int, *, reject: bool) -> None:
+    def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
         """Deliver a record again after a delay, or make it a dead letter. Raises InvalidRequestError."""
-        partition = self._partitions.get(parse_ack_id(text).reading)
-        if partition is None or not partition.nack(text, after_ms, reject=reject):
-            self._commits.add_late_ack(text)
+        partition = self._partitions.get(parse_ack_id(ack_id).reading)
+        if partition is None or not partition.nack(ack_id, after_ms, reject=reject):
+            self._commits.add_late_ack(ack_id)
         self._commit_and_wake_stream()
 
     def nack_too_large(self, record: DeliveredRecord, reason: str) -> None:
@@ -179,11 +179,11 @@ class OutstandingRecords:
         self._partitions[reading_of(record.ack_id)].nack_too_large(record, reason)
         self._commit_and_wake_stream()
 
-    def return_unprocessed(self, text: str) -> None:
+    def return_unprocessed(self, ack_id: str) -> None:
         """Return a record that the client never received. This does not count as a delivery."""
-        partition = self._partitions.get(parse_ack_id(text).reading)
+        partition = self._partitions.get(parse_ack_id(ack_id).reading)
         if partition is not None:
-            partition.return_unprocessed(text)
+            partition.return_unprocessed(ack_id)
             self._commit_and_wake_stream()
 
     def return_held_record(self) -> None:

@@ -30,7 +30,7 @@ class ReadBatches(msgspec.Struct, frozen=True, tag=True):
 
 
 class GetOffsetRange(msgspec.Struct, frozen=True, tag=True):
-    """Reads the start and end offsets of the partition. stable: it ends at the last stable offset."""
+    """Reads the start and end offsets of the partition. With `stable`, it ends at the last stable offset."""
 
     topic: str
     partition: int
@@ -46,10 +46,7 @@ class DeleteRecordsBefore(msgspec.Struct, frozen=True, tag=True):
 
 
 class LeaderAnswer(msgspec.Struct, frozen=True):
-    """The leader's answer.
-
-    batches, next_offset: for `ReadBatches`, and where to continue. start, end: for `GetOffsetRange`.
-    """
+    """The leader's reply: `batches` and `next_offset` for `ReadBatches`, `start` and `end` for `GetOffsetRange`."""
 
     batches: bytes = b""
     next_offset: int = -1
@@ -82,21 +79,21 @@ class PartitionLeaderClient:
         self._leaders = peers.register(ASK_LEADER, self, PartitionLeaderLocator(metadata_view))
         self._waiting_reads: dict[asyncio.Timeout, ReadBatches] = {}
 
-    async def call(self, question: LeaderQuery) -> LeaderAnswer:
+    async def call(self, query: LeaderQuery) -> LeaderAnswer:
         """Return the leader's answer. Raises the errors of `RpcEndpoint.call_target`.
 
         A read that waits for records returns none if the leader changes.
         """
-        if not (isinstance(question, ReadBatches) and question.wait_ms):
-            return await self._leaders.call_target(question, MAX_WAIT_S)
+        if not (isinstance(query, ReadBatches) and query.wait_ms):
+            return await self._leaders.call_target(query, MAX_WAIT_S)
         with suppress(TimeoutError):
             async with asyncio.timeout(None) as wait:
-                self._waiting_reads[wait] = question
+                self._waiting_reads[wait] = query
                 try:
-                    return await self._leaders.call_target(question, MAX_WAIT_S, question.wait_ms / 1000 + ATTEMPT_S)
+                    return await self._leaders.call_target(query, MAX_WAIT_S, query.wait_ms / 1000 + ATTEMPT_S)
                 finally:
                     del self._waiting_reads[wait]
-        return LeaderAnswer(next_offset=question.offset)
+        return LeaderAnswer(next_offset=query.offset)
 
     def end_reads_from_old_leaders(self, old: MetadataImage, new: MetadataImage) -> None:
         """End the waiting reads whose leader has changed. One that hangs would hold them until their timeout."""
@@ -105,36 +102,36 @@ class PartitionLeaderClient:
             if before and after and before.leader != after.leader and not wait.expired():
                 wait.reschedule(0)
 
-    async def handle_rpc(self, question: LeaderQuery) -> LeaderAnswer:
+    async def handle_rpc(self, query: LeaderQuery) -> LeaderAnswer:
         """Answer another node's request for a partition that this node leads. Raises the partition's error."""
-        match question:
+        match query:
             case ReadBatches():
-                return await self._read(question)
+                return await self._read(query)
             case GetOffsetRange():
-                return await self._ends(question)
+                return await self._offset_range(query)
             case DeleteRecordsBefore(topic, partition, offset):
                 done = await self._delete_records.delete(THIS_BROKER, topic, partition, offset)
                 _check(done.error)
                 return LeaderAnswer()
 
-    async def _read(self, asked: ReadBatches) -> LeaderAnswer:
-        request = FetchPosition(asked.topic, asked.partition, asked.offset, -1, asked.max_bytes)
-        (found,) = await self._fetch.fetch(
+    async def _read(self, query: ReadBatches) -> LeaderAnswer:
+        request = FetchPosition(query.topic, query.partition, query.offset, -1, query.max_bytes)
+        (fetched,) = await self._fetch.fetch(
             THIS_BROKER,
             (request,),
-            max_wait_s=asked.wait_ms / 1000,
+            max_wait_s=query.wait_ms / 1000,
             min_bytes=1,
-            max_bytes=asked.max_bytes,
+            max_bytes=query.max_bytes,
             # The node that delivers the records counts them.
             counted=False,
         )
-        _check(found.error)
-        return LeaderAnswer(bytes(found.batches), found.next_offset)
+        _check(fetched.error)
+        return LeaderAnswer(bytes(fetched.batches), fetched.next_offset)
 
-    async def _ends(self, asked: GetOffsetRange) -> LeaderAnswer:
-        where = asked.topic, asked.partition
+    async def _offset_range(self, query: GetOffsetRange) -> LeaderAnswer:
+        where = query.topic, query.partition
         start = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.EARLIEST, -1)
-        isolation = Isolation.READ_COMMITTED if asked.stable else Isolation.READ_UNCOMMITTED
+        isolation = Isolation.READ_COMMITTED if query.stable else Isolation.READ_UNCOMMITTED
         end = await self._offsets.find(THIS_BROKER, *where, OffsetQuery.LATEST, -1, isolation)
         _check(start.error or end.error)
         return LeaderAnswer(start=start.offset, end=end.offset)

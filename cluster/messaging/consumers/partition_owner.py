@@ -27,7 +27,7 @@ class NodePartitionOwner:
         *,
         latest: bool,
     ) -> None:
-        """latest: where a group without a position starts: at the end, or else at the first record."""
+        """A group without a position starts at the end with `latest`, and otherwise at the first record."""
         self._source = source
         self.member_id = member_id
         self._records = records
@@ -44,17 +44,17 @@ class NodePartitionOwner:
     async def start_position(self) -> tuple[tuple[int, str], bool]:
         """Return the position to start from, and whether the group has committed it."""
         _, topic, partition = self._source
-        found = await self._commits.fetch_committed(topic, partition)
-        if found is not None and found[0] <= await self._logs.end(topic, partition):
-            return found, True
+        position = await self._commits.fetch_committed(topic, partition)
+        if position is not None and position[0] <= await self._logs.end(topic, partition):
+            return position, True
         # The group is new, or the topic was recreated with the same name.
         find_start = self._logs.stable_end if self._latest else self._logs.start
         return (await find_start(topic, partition), ""), False
 
     async def topic_id(self) -> str:
         """Return the id of the topic, which changes when the topic is recreated."""
-        found = self._metadata_view.image.topics_by_name.get(self._source.topic)
-        return str(found.topic_id) if found is not None else ""
+        topic = self._metadata_view.image.topics_by_name.get(self._source.topic)
+        return str(topic.topic_id) if topic is not None else ""
 
     async def commit(self, position: tuple[int, str]) -> None:
         """Commit a position of the group. Raises OttlaError when another member owns the partition."""

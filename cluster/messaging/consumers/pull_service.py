@@ -37,9 +37,9 @@ log = get_logger("consumers")
 
 ATTEMPT_S = 5.0
 """How long one attempt waits for records. If the coordinator does not answer, another one may have replaced it."""
-ANSWER_S = 2.0
-OUT_MAX = 100_000
-OUT_BYTES_MAX = 256 << 20
+REPLY_MARGIN_S = 2.0
+LEASED_RECORDS_MAX = 100_000
+LEASED_BYTES_MAX = 256 << 20
 """Limits for the number and size of the records that all clients of a group have leased."""
 REBALANCE_MS = 60_000
 HAND_OVER_S = 5.0
@@ -47,11 +47,12 @@ HAND_OVER_S = 5.0
 
 
 class Receive(msgspec.Struct, frozen=True, tag=True):
-    """Requests records and leases them for `deadline_ms`. pull_id: identifies the client's call."""
+    """Requests records and leases them for `deadline_ms`."""
 
     caller: Caller
     group: str
     pull_id: str
+    """Identifies the client's call."""
     topics: tuple[str, ...]
     max_records: int
     max_bytes: int
@@ -96,10 +97,12 @@ PullQuery = Receive | Acknowledge | ReturnRecords
 
 
 class PullReply(msgspec.Struct, frozen=True):
-    """The coordinator's answer. records: for `Receive`. lost: for `Acknowledge`, the ids that came too late."""
+    """The coordinator's reply."""
 
     records: Sequence[DeliveredRecord] = ()
+    """The records that `Receive` has leased."""
     lost: Sequence[str] = ()
+    """The ids of an `Acknowledge` that came too late."""
 
 
 PULL: RpcMethod[PullQuery, PullReply] = RpcMethod("Pull", PullQuery, PullReply, TrafficClass.CLIENTS)
@@ -111,7 +114,7 @@ class PullService:
 
     def __init__(
         self,
-        deliveries: ConsumerRegistry,
+        registry: ConsumerRegistry,
         coordinators: Coordinators,
         groups: GroupService,
         location: CoordinatorLocator,
@@ -120,71 +123,71 @@ class PullService:
         authorizer: Authorizer,
     ) -> None:
         self._authorizer = authorizer
-        self._deliveries = deliveries
+        self._registry = registry
         self._coordinators = coordinators
-        self._handler = groups
+        self._group_service = groups
         self._location = location
         self._metadata_view = metadata_view
         self._nodes = peers.register(PULL, self, location)
         self._groups: dict[str, PulledGroup] = {}
-        self._limits: set[asyncio.Timeout] = set()
-        deliveries.on_close.add(self._end_waits)
+        self._timeouts: set[asyncio.Timeout] = set()
+        registry.on_close.add(self._end_waits)
 
     def new_id(self) -> str:
         """Return a new pull_id."""
-        return self._deliveries.new_id()
+        return self._registry.new_id()
 
-    async def pull_records(self, wanted: Receive, max_wait_s: float) -> PullReply:
+    async def pull_records(self, request: Receive, max_wait_s: float) -> PullReply:
         """Return the next records. If the client disconnects and this is cancelled, other clients get them at once.
 
         Raises NotServingError when this node is about to stop. The client can continue at another node.
         """
-        self._deliveries.check_open()
+        self._registry.check_open()
         try:
             async with asyncio.timeout(None) as limit:
-                self._limits.add(limit)
-                return await self._receive(wanted, max_wait_s)
+                self._timeouts.add(limit)
+                return await self._receive(request, max_wait_s)
         except (asyncio.CancelledError, PeerGoneError, TimeoutError) as error:
-            self.return_unprocessed(ReturnRecords(wanted.caller, wanted.group, wanted.pull_id))
+            self.return_unprocessed(ReturnRecords(request.caller, request.group, request.pull_id))
             if isinstance(error, TimeoutError):
-                self._deliveries.check_open()
+                self._registry.check_open()
             raise
         finally:
-            self._limits.discard(limit)
+            self._timeouts.discard(limit)
 
     def _end_waits(self) -> None:
         now_s = asyncio.get_running_loop().time()
-        for limit in self._limits:
+        for limit in self._timeouts:
             limit.reschedule(now_s)
 
-    def return_unprocessed(self, what: ReturnRecords) -> None:
+    def return_unprocessed(self, request: ReturnRecords) -> None:
         """Return records to the coordinator in the background. If this node is stopping, their leases expire."""
         with suppress(NotServingError):
-            self._deliveries.supervise(self._take_back(what), what.group)
+            self._registry.supervise(self._send_return(request), request.group)
 
-    async def _take_back(self, what: ReturnRecords) -> None:
+    async def _send_return(self, request: ReturnRecords) -> None:
         try:
-            await self._nodes.call_target(what, ATTEMPT_S)
+            await self._nodes.call_target(request, ATTEMPT_S)
         except OttlaError as error:
-            log.info("records were not returned", group=what.group, reason=str(error))
+            log.info("records were not returned", group=request.group, reason=str(error))
 
-    async def _receive(self, wanted: Receive, max_wait_s: float) -> PullReply:
+    async def _receive(self, request: Receive, max_wait_s: float) -> PullReply:
         """Return the coordinator's next records, or an empty reply after `max_wait_s`."""
         loop = asyncio.get_running_loop()
         left_s, deadline_s = max_wait_s, loop.time() + max_wait_s
         reply = PullReply()
         while left_s > 0 and not reply.records:
             try:
-                reply = await retry_with_backoff(partial(self._poll_once, wanted), left_s, ATTEMPT_S)
+                reply = await retry_with_backoff(partial(self._poll_once, request), left_s, ATTEMPT_S)
             except RetryTimeoutError as error:
-                raise PeerGoneError(f"{self._location.describe(wanted)} was not reached {error}") from None
+                raise PeerGoneError(f"{self._location.describe(request)} was not reached {error}") from None
             left_s = deadline_s - loop.time()
         return reply
 
-    async def _poll_once(self, wanted: Receive, wait_s: float) -> PullReply:
+    async def _poll_once(self, request: Receive, wait_s: float) -> PullReply:
         # Rounded up: a wait of 0 ms would repeat the request without a pause until the deadline.
-        asked = msgspec.structs.replace(wanted, wait_ms=math.ceil(1000 * wait_s))
-        return await self._nodes.call_target_once(asked, wait_s + ANSWER_S)
+        attempt = msgspec.structs.replace(request, wait_ms=math.ceil(1000 * wait_s))
+        return await self._nodes.call_target_once(attempt, wait_s + REPLY_MARGIN_S)
 
     async def settle(self, settle: Acknowledge, max_wait_s: float) -> Sequence[str]:
         """Send acknowledgements to the nodes that have leased the records. Returns the ack_ids that came too late.
@@ -193,12 +196,12 @@ class PullService:
         """
         parts: dict[int, Acknowledge] = {}
         for name in ("ack", "nack", "extend"):
-            for each in getattr(settle, name):
-                node_id = parse_ack_id(each.ack_id if isinstance(each, NegativeAck) else each).node_id
+            for entry in getattr(settle, name):
+                node_id = parse_ack_id(entry.ack_id if isinstance(entry, NegativeAck) else entry).node_id
                 part = parts.get(node_id)
                 if part is None:
                     part = parts[node_id] = Acknowledge(settle.caller, settle.group, [], [], [])
-                getattr(part, name).append(each)
+                getattr(part, name).append(entry)
         calls = [self._settle_at(node_id, part, max_wait_s) for node_id, part in parts.items()]
         if len(calls) == 1:
             # The usual case needs no task.
@@ -207,10 +210,10 @@ class PullService:
 
     async def _settle_at(self, node_id: int, part: Acknowledge, max_wait_s: float) -> Sequence[str]:
         async def attempt(_timeout_s: float) -> Sequence[str]:
-            lender = self._metadata_view.current_image().brokers.get(node_id)
-            if lender is None or lender.fenced:
+            broker = self._metadata_view.current_image().brokers.get(node_id)
+            if broker is None or broker.fenced:
                 return part.ack_ids()
-            return (await self._nodes.call(node_id, part, ATTEMPT_S + ANSWER_S)).lost
+            return (await self._nodes.call(node_id, part, ATTEMPT_S + REPLY_MARGIN_S)).lost
 
         try:
             return await retry_with_backoff(attempt, max_wait_s)
@@ -219,27 +222,27 @@ class PullService:
                 f"node {node_id}, which has leased records of group {part.group}, was not reached {error}"
             ) from None
 
-    async def handle_rpc(self, question: PullQuery) -> PullReply:
+    async def handle_rpc(self, query: PullQuery) -> PullReply:
         """Answer another node's request for a group that this node coordinates."""
-        if isinstance(question, Receive):
-            return PullReply(records=await self._lease(question))
-        found_group = self._groups.get(question.group)
-        if isinstance(question, ReturnRecords):
-            if found_group is not None:
-                found_group.return_unprocessed(question.pull_id, question.ack_ids)
+        if isinstance(query, Receive):
+            return PullReply(records=await self._lease(query))
+        group = self._groups.get(query.group)
+        if isinstance(query, ReturnRecords):
+            if group is not None:
+                group.return_unprocessed(query.pull_id, query.ack_ids)
             return PullReply()
-        if found_group is None:
-            return PullReply(lost=question.ack_ids())
-        self._check_rights(question, found_group.topics)
-        for nack in question.nack:
-            found_group.nack(nack.ack_id, nack.after_ms, reject=nack.reject)
-        lost = found_group.extend(question.extend)
-        return PullReply(lost=[*lost, *await found_group.acknowledge(question.ack)])
+        if group is None:
+            return PullReply(lost=query.ack_ids())
+        self._check_rights(query, group.topics)
+        for nack in query.nack:
+            group.nack(nack.ack_id, nack.after_ms, reject=nack.reject)
+        lost = group.extend(query.extend)
+        return PullReply(lost=[*lost, *await group.acknowledge(query.ack)])
 
-    async def _lease(self, asked: Receive) -> Sequence[DeliveredRecord]:
+    async def _lease(self, request: Receive) -> Sequence[DeliveredRecord]:
         loop = asyncio.get_running_loop()
-        ends_s = loop.time() + asked.wait_ms / 1000
-        before = self._groups.get(asked.group)
+        ends_s = loop.time() + request.wait_ms / 1000
+        before = self._groups.get(request.group)
         if before is not None and before.is_over:
             # The previous instance still accepts acknowledgements and owns the partitions.
             with suppress(TimeoutError):
@@ -247,66 +250,74 @@ class PullService:
                     await before.closed.wait()
             if not before.closed.is_set():
                 return []
-        group = self._group(asked)
+        group = self._group(request)
         records = await group.pull(
-            asked.pull_id, asked.max_records, asked.max_bytes, ends_s - loop.time(), asked.deadline_ms / 1000
+            request.pull_id, request.max_records, request.max_bytes, ends_s - loop.time(), request.deadline_ms / 1000
         )
         try:
             # The client may have lost a right while it waited.
-            self._check_rights(asked, group.topics)
+            self._check_rights(request, group.topics)
         except AuthorizationError:
-            group.return_unprocessed(asked.pull_id)
+            group.return_unprocessed(request.pull_id)
             raise
         return records
 
-    def _check_rights(self, asked: Receive | Acknowledge, topics: Sequence[str]) -> None:
+    def _check_rights(self, request: Receive | Acknowledge, topics: Sequence[str]) -> None:
         """Raise AuthorizationError unless the client may consume all topics of the group."""
-        request = "Pull" if isinstance(asked, Receive) else "Acknowledge"
+        operation = "Pull" if isinstance(request, Receive) else "Acknowledge"
         try:
-            ConsumerRights(self._authorizer, self._metadata_view, asked.caller, request, asked.group).require_topics(
-                topics
-            )
+            ConsumerRights(
+                self._authorizer, self._metadata_view, request.caller, operation, request.group
+            ).require_topics(topics)
         except AuthorizationError as error:
             if error.code is ErrorCode.GROUP_AUTHORIZATION_FAILED:
                 raise
-            raise AuthorizationError.of_group_topic(asked.caller, asked.group) from None
+            raise AuthorizationError.of_group_topic(request.caller, request.group) from None
 
-    def _group(self, asked: Receive) -> PulledGroup:
+    def _group(self, request: Receive) -> PulledGroup:
         """Return the group, and create it if necessary.
 
         Raises InvalidRequestError when its topics are unknown or differ from the requested ones, and
         NotCoordinatorError when another node coordinates the group.
         """
-        self._coordinators.shard(asked.group)
-        found = self._groups.get(asked.group)
-        if found is not None and not found.is_over:
-            self._check_rights(asked, found.topics)
-            if asked.topics and set(asked.topics) != set(found.topics):
+        self._coordinators.shard(request.group)
+        existing = self._groups.get(request.group)
+        if existing is not None and not existing.is_over:
+            self._check_rights(request, existing.topics)
+            if request.topics and set(request.topics) != set(existing.topics):
                 raise InvalidRequestError(
-                    f"group {asked.group} reads {', '.join(found.topics)}: leave topics out, or use another group"
+                    f"group {request.group} reads {', '.join(existing.topics)}: leave topics out, or use another group"
                 )
-            if asked.priorities and asked.priorities != (priorities := found.options.priorities):
+            if request.priorities and request.priorities != (priorities := existing.options.priorities):
                 raise InvalidRequestError(
-                    f"group {asked.group} is read with the priorities {priorities}: use those, or none"
+                    f"group {request.group} is read with the priorities {priorities}: use those, or none"
                 )
-            if asked.dead_letter_expired and not found.options.dead_letter_expired:
+            if request.dead_letter_expired and not existing.options.dead_letter_expired:
                 raise InvalidRequestError(
-                    f"group {asked.group} is read without dead_letter_expired: to change that, stop its calls for "
+                    f"group {request.group} is read without dead_letter_expired: to change that, stop its calls for "
                     f"{IDLE_S:g} s"
                 )
-            return found
-        topics = asked.topics or self._topics_of(asked)
-        self._check_rights(asked, topics)
-        wanted = GroupSubscription(asked.group, topics, "", None, REBALANCE_MS)
-        priorities = checked_priorities(asked.priorities, topics)
+            return existing
+        topics = request.topics or self._topics_of(request)
+        self._check_rights(request, topics)
+        subscription = GroupSubscription(request.group, topics, "", None, REBALANCE_MS)
+        priorities = checked_priorities(request.priorities, topics)
         options = ConsumerOptions(
-            wanted, False, True, OUT_MAX, OUT_BYTES_MAX, 0, priorities, asked.dead_letter_expired, clients_wait=True
+            subscription=subscription,
+            latest=False,
+            by_key=True,
+            max_records=LEASED_RECORDS_MAX,
+            max_bytes=LEASED_BYTES_MAX,
+            max_deliveries=0,
+            priorities=priorities,
+            dead_letter_expired=request.dead_letter_expired,
+            clients_wait=True,
         )
         # All clients of the group share this member, so it must not depend on the rights of the first one.
-        member = THIS_BROKER._replace(host=asked.caller.host, client_id=asked.caller.client_id)
-        consumer = self._deliveries.open(member, options)
-        group = self._groups[asked.group] = PulledGroup(consumer, options)
-        self._deliveries.supervise(self._run(asked.group, group), asked.group)
+        member = THIS_BROKER._replace(host=request.caller.host, client_id=request.caller.client_id)
+        consumer = self._registry.open(member, options)
+        group = self._groups[request.group] = PulledGroup(consumer, options)
+        self._registry.supervise(self._run(request.group, group), request.group)
         return group
 
     def roles_changed(self, _: MetadataImage) -> None:
@@ -315,18 +326,18 @@ class PullService:
             if not (group.is_over or self._coordinators.has(name)):
                 group.hand_over(HAND_OVER_S)
 
-    def _topics_of(self, asked: Receive) -> tuple[str, ...]:
+    def _topics_of(self, request: Receive) -> tuple[str, ...]:
         """Return the topics for which the group has committed offsets."""
-        kept = self._handler.positions(asked.caller, asked.group, None)
-        topics = tuple(sorted({each.topic for each in kept}))
+        offsets = self._group_service.positions(request.caller, request.group, None)
+        topics = tuple(sorted({partition.topic for partition in offsets}))
         if not topics:
-            raise InvalidRequestError(f"group {asked.group} has no committed offsets yet: set topics")
+            raise InvalidRequestError(f"group {request.group} has no committed offsets yet: set topics")
         return topics
 
     async def _run(self, name: str, group: PulledGroup) -> None:
         try:
             await group.run_until_idle()
         finally:
-            group.close_group()
+            group.close()
             if self._groups.get(name) is group:
                 del self._groups[name]

@@ -15,7 +15,7 @@ IDLE_S = 30.0
 """After this time without a pull, the group's partitions are released."""
 WAITING_MAX = 10_000
 """Pulls of a group that may wait at a time."""
-ANSWERS_KNOWN = 10_000
+RECENT_RESPONSES_MAX = 10_000
 """The number of recent answers whose records can be returned by `pull_id`."""
 
 
@@ -40,15 +40,16 @@ class PulledGroup:
         self.options = options
         self.topics = options.subscription.topics
         self._consumer = consumer
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._deadlines: list[tuple[float, str]] = []
         self._leased: dict[str, tuple[float, float]] = {}
+        """The end and the duration of each lease, by ack id."""
         self._too_large: dict[str, DeliveredRecord] = {}
-        self._limits: dict[str, asyncio.Timeout] = {}
-        self._answers: OrderedDict[str, Sequence[str]] = OrderedDict()
+        self._timeouts: dict[str, asyncio.Timeout] = {}
+        self._recent_responses: OrderedDict[str, Sequence[str]] = OrderedDict()
         self._waiting = 0
-        self._asked: dict[str, asyncio.Future[bool]] = {}
-        self._more = asyncio.Event()
+        self._pending_acks: dict[str, asyncio.Future[bool]] = {}
+        self._may_have_records = asyncio.Event()
         self.closed = asyncio.Event()
         self._used_s = asyncio.get_running_loop().time()
 
@@ -63,11 +64,10 @@ class PulledGroup:
         """Return the next records as soon as there are any, or none after `wait_s`.
 
         A record larger than `max_bytes` waits for a client that accepts it. Its key waits, too, and other keys
-        continue.
+        continue. A repeated `pull_id` means that the previous response was lost, so its records are delivered again.
 
-        pull_id: if it is repeated, the previous answer was lost, and its records are delivered again. Raises
-        TooManyPullsError, RecordExceedsResponseError when nothing else is left after `wait_s`, and the error that
-        prevents the group or one of its partitions from being read.
+        Raises TooManyPullsError, RecordExceedsResponseError when nothing else is left after `wait_s`, and the error
+        that prevents the group or one of its partitions from being read.
         """
         self.return_unprocessed(pull_id)
         if self._waiting >= WAITING_MAX:
@@ -75,37 +75,37 @@ class PulledGroup:
         self._waiting += 1
         loop = asyncio.get_running_loop()
         try:
-            async with asyncio.timeout(wait_s) as self._limits[pull_id], self._turn:
-                while not (found := self._next(max_bytes, max_records)):
+            async with asyncio.timeout(wait_s) as self._timeouts[pull_id], self._lock:
+                while not (records := self._next(max_bytes, max_records)):
                     if self._consumer.state.error is not None:
                         raise self._consumer.state.error
                     if self.is_over:
                         return []
-                    self._more.clear()
-                    await self._more.wait()
+                    self._may_have_records.clear()
+                    await self._may_have_records.wait()
         except TimeoutError:
-            for each in self._too_large.values():
-                raise record_exceeds_response(each, each.size) from None
+            for record in self._too_large.values():
+                raise record_exceeds_response(record, record.size) from None
             if (refusal := self._consumer.partitions.refusal()) is not None:
                 raise refusal from None
             return []
         finally:
             self._waiting -= 1
-            self._limits.pop(pull_id, None)
+            self._timeouts.pop(pull_id, None)
             self._used_s = loop.time()
-        for each in found:
-            self._lease(each.ack_id, deadline_s)
-        self._answers[pull_id] = [each.ack_id for each in found]
-        if len(self._answers) > ANSWERS_KNOWN:
-            self._answers.popitem(last=False)
-        return found
+        for record in records:
+            self._lease(record.ack_id, deadline_s)
+        self._recent_responses[pull_id] = [record.ack_id for record in records]
+        if len(self._recent_responses) > RECENT_RESPONSES_MAX:
+            self._recent_responses.popitem(last=False)
+        return records
 
     def _next(self, max_bytes: int, max_records: int) -> Sequence[DeliveredRecord]:
         consumer = self._consumer
-        for ack_id, each in tuple(self._too_large.items()):
-            if not consumer.records.is_in_flight(each):
+        for ack_id, record in tuple(self._too_large.items()):
+            if not consumer.records.is_in_flight(record):
                 del self._too_large[ack_id]
-            elif each.size <= max_bytes:
+            elif record.size <= max_bytes:
                 return [self._too_large.pop(ack_id)]
         for _ in range(MAX_TOO_LARGE_PER_STEP):
             records = consumer.take_records(max_bytes, max_records)
@@ -116,7 +116,7 @@ class PulledGroup:
                 first = next(iter(self._too_large))
                 del self._too_large[first]
                 consumer.records.nack(first, TOO_LARGE_AGAIN_MS, reject=False)
-        asyncio.get_running_loop().call_soon(self._more.set)
+        asyncio.get_running_loop().call_soon(self._may_have_records.set)
         return []
 
     def return_unprocessed(self, pull_id: str, ack_ids: Iterable[str] = ()) -> None:
@@ -124,12 +124,12 @@ class PulledGroup:
 
         ack_ids: records of an answer that did not reach the client. Raises InvalidRequestError.
         """
-        limit = self._limits.pop(pull_id, None)
+        limit = self._timeouts.pop(pull_id, None)
         if limit is not None and not limit.expired():
             limit.reschedule(asyncio.get_running_loop().time())
-        for each in (*self._answers.pop(pull_id, ()), *ack_ids):
-            if self._leased.pop(each, None) is not None:
-                self._consumer.records.return_unprocessed(each)
+        for ack_id in (*self._recent_responses.pop(pull_id, ()), *ack_ids):
+            if self._leased.pop(ack_id, None) is not None:
+                self._consumer.records.return_unprocessed(ack_id)
 
     def _lease(self, ack_id: str, for_s: float) -> None:
         until_s = asyncio.get_running_loop().time() + for_s
@@ -146,17 +146,17 @@ class PulledGroup:
 
         Returns the ids that came too late. Raises InvalidRequestError.
         """
-        wanted = list(dict.fromkeys(ack_ids))
-        self._consumer.records.acknowledge(wanted)
+        unique_ids = list(dict.fromkeys(ack_ids))
+        self._consumer.records.acknowledge(unique_ids)
         loop = asyncio.get_running_loop()
-        for each in wanted:
-            self._leased.pop(each, None)
-            if each not in self._asked:
-                self._asked[each] = loop.create_future()
-        asked = [self._asked[each] for each in wanted]
+        for ack_id in unique_ids:
+            self._leased.pop(ack_id, None)
+            if ack_id not in self._pending_acks:
+                self._pending_acks[ack_id] = loop.create_future()
+        futures = [self._pending_acks[ack_id] for ack_id in unique_ids]
         # A repeated call waits for the same futures, so a cancelled call must not cancel them.
-        kept = [await asyncio.shield(future) for future in asked]
-        return [each for each, is_kept in zip(wanted, kept, strict=True) if not is_kept]
+        outcomes = [await asyncio.shield(future) for future in futures]
+        return [ack_id for ack_id, is_committed in zip(unique_ids, outcomes, strict=True) if not is_committed]
 
     def nack(self, ack_id: str, after_ms: int, *, reject: bool) -> None:
         """Redeliver a record after `after_ms`, or never with `reject`."""
@@ -166,12 +166,12 @@ class PulledGroup:
     def extend(self, ack_ids: Iterable[str]) -> Sequence[str]:
         """Renew the leases of these records. Returns the ids that are no longer leased."""
         lost = []
-        for each in ack_ids:
-            found = self._leased.get(each)
-            if found is None:
-                lost.append(each)
+        for ack_id in ack_ids:
+            lease = self._leased.get(ack_id)
+            if lease is None:
+                lost.append(ack_id)
             else:
-                self._lease(each, found[1])
+                self._lease(ack_id, lease[1])
         return lost
 
     async def run_until_idle(self) -> None:
@@ -180,14 +180,14 @@ class PulledGroup:
         consumer = self._consumer
         while not consumer.state.has_ended:
             consumer.changed.clear()
-            self._more.set()
+            self._may_have_records.set()
             self._resolve_acks()
             if consumer.state.is_leaving:
                 # No client will acknowledge them.
                 while self._too_large:
                     consumer.records.return_unprocessed(self._too_large.popitem()[0])
             now_s = loop.time()
-            self._take_back(now_s)
+            self._expire_leases(now_s)
             idle_at_s = self._used_s + IDLE_S
             is_idle = not self._waiting and not self._leased and now_s >= idle_at_s
             if is_idle and not consumer.state.is_leaving:
@@ -207,31 +207,31 @@ class PulledGroup:
         The consumer leaves when all records are settled, or after `max_wait_s`.
         """
         self._consumer.leave(max_wait_s)
-        self._more.set()
+        self._may_have_records.set()
 
-    def close_group(self) -> None:
+    def close(self) -> None:
         """End all waits after `run_until_idle` and release the partitions."""
         if not self.is_over:
             self._consumer.leave(0)
-        self._more.set()
-        for future in self._asked.values():
+        self._may_have_records.set()
+        for future in self._pending_acks.values():
             if not future.done():
                 future.set_result(False)
         self.closed.set()
 
     def _resolve_acks(self) -> None:
         acked, lost = self._consumer.commits.take_outcomes()
-        for ack_ids, is_kept in ((acked, True), (lost, False)):
-            for each in ack_ids:
-                future = self._asked.pop(each, None)
+        for ack_ids, is_committed in ((acked, True), (lost, False)):
+            for ack_id in ack_ids:
+                future = self._pending_acks.pop(ack_id, None)
                 if future is not None and not future.done():
-                    future.set_result(is_kept)
+                    future.set_result(is_committed)
 
-    def _take_back(self, now_s: float) -> None:
+    def _expire_leases(self, now_s: float) -> None:
         """Redeliver records whose lease has expired."""
         while self._deadlines and self._deadlines[0][0] <= now_s:
             until_s, ack_id = heappop(self._deadlines)
-            found = self._leased.get(ack_id)
-            if found is not None and found[0] == until_s:
+            lease = self._leased.get(ack_id)
+            if lease is not None and lease[0] == until_s:
                 del self._leased[ack_id]
                 self._consumer.records.nack(ack_id, 0, reject=False)

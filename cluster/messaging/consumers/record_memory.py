@@ -18,7 +18,7 @@ class RecordMemory:
     """
 
     def __init__(self, size: int) -> None:
-        """size: the budget in bytes."""
+        """`size` is the budget in bytes."""
         self._size = size
         self._by_consumer = Counter[object]()
         self._waiting: dict[object, dict[asyncio.Event, None]] = {}

@@ -11,7 +11,7 @@ class RecordExceedsResponseError(OttlaError):
 
 
 def record_exceeds_response(delivery: DeliveredRecord, size: int) -> RecordExceedsResponseError:
-    """Return an error that explains the solution. size: of a response with only this record."""
+    """Return an error that explains the solution, given the size of a response with only this record."""
     topic, partition = delivery.source[1:]
     return RecordExceedsResponseError(
         f"the record at offset {delivery.record.offset} of {topic}-{partition} takes {size} bytes: set "

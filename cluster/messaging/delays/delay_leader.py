@@ -70,27 +70,27 @@ class DelayLeader:
         """Return an empty state machine for one partition."""
         return DelayStateMachine(self.alarm)
 
-    async def handle_rpc(self, sent: DelayedBatches) -> CommittedBatches:
+    async def handle_rpc(self, request: DelayedBatches) -> CommittedBatches:
         """Store the batches. Offsets are -1, because stored records do not have one in their topic yet."""
-        where = DelayTarget(sent.topic, sent.partition)
+        where = DelayTarget(request.topic, request.partition)
         try:
             shard = self.runtime.shard(str(where))
             self._require_room()
             version = formats.DELAYED_RECORD.version_at(self._metadata.image.metadata_level)
-            keeps = [_store_request(where, sent, each, version) for each in sent.delays]
+            stores = [_store_request(where, request, delay, version) for delay in request.delays]
         except OttlaError as error:
             return CommittedBatches([], Refusal.of(error))
         try:
-            async with asyncio.timeout(sent.timeout_ms / 1000):
-                refusals = await ask_all(shard, keeps)
+            async with asyncio.timeout(request.timeout_ms / 1000):
+                refusals = await call_all(shard, stores)
         except TimeoutError:
             return retriable_refusal(f"the replicas of {shard.partition.name} have not confirmed in time")
-        kept: list[int] = []
+        offsets: list[int] = []
         for refusal in refusals:
             if refusal is not None:
-                return CommittedBatches(kept, Refusal.of(refusal))
-            kept.append(-1)
-        return CommittedBatches(kept)
+                return CommittedBatches(offsets, Refusal.of(refusal))
+            offsets.append(-1)
+        return CommittedBatches(offsets)
 
     def _require_room(self) -> None:
         waiting = sum(len(shard.machine.waiting) for shard in self.runtime.shards())
@@ -101,15 +101,15 @@ class DelayLeader:
             )
 
 
-def _store_request(where: DelayTarget, sent: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
+def _store_request(where: DelayTarget, request: DelayedBatches, delay: DelayedBatch, version: int) -> StoreDelay:
     name = DelayKey(where, parse_header(delay.batch).producer_id)
-    kept = DelayValue(delay.due_ms, sent.topic_id, delay.partitions, delay.batch, version)
-    return StoreDelay(name, kept, delay.delay_ms)
+    value = DelayValue(delay.due_ms, request.topic_id, delay.partitions, delay.batch, version)
+    return StoreDelay(name, value, delay.delay_ms)
 
 
 async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay) -> None:
     """Store a batch. Raises InvalidRecordError if other records wait, or are being stored, under its request id."""
-    name, batch, where = str(request.name), request.kept.batch, str(request.name.where)
+    name, batch, where = str(request.name), request.value.batch, str(request.name.where)
     known, uncommitted = shard.machine.waiting.get(name), shard.machine.uncommitted.setdefault(name, [])
     uncommitted.append(batch)
     try:
@@ -125,23 +125,25 @@ async def _store(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay
             del shard.machine.uncommitted[name]
 
 
-async def ask_all(
+async def call_all(
     shard: CoordinatorShard[DelayStateMachine], requests: Sequence[StoreDelay | RepartitionDelay]
 ) -> list[OttlaError | None]:
     """Return the refusal of each request, or None.
 
     Each request is a separate batch in the log, so that it can be read by itself.
     """
-    asked = []
+    calls = []
     async with asyncio.TaskGroup() as tasks:
-        for number, each in enumerate(requests, 1):
-            asked.append(tasks.create_task(_ask(shard, each)))
+        for number, request in enumerate(requests, 1):
+            calls.append(tasks.create_task(_call(shard, request)))
             if number % MAX_REQUESTS_PER_STEP == 0:
                 await yield_to_loop()
-    return [each.result() for each in asked]
+    return [call.result() for call in calls]
 
 
-async def _ask(shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | RepartitionDelay) -> OttlaError | None:
+async def _call(
+    shard: CoordinatorShard[DelayStateMachine], request: StoreDelay | RepartitionDelay
+) -> OttlaError | None:
     try:
         await (_store(shard, request) if isinstance(request, StoreDelay) else shard.call(request))
     except OttlaError as error:

@@ -13,7 +13,7 @@ from ottla.cluster.messaging.delays.earlier_appends import EarlierAppends
 from ottla.cluster.messaging.delays.partition_delivery import DeliveryContext
 from ottla.cluster.messaging.delays.records import DelayTarget
 from ottla.cluster.messaging.delays.reused_ids import ReusedId, ReusedIds
-from ottla.cluster.messaging.publishing.publish_service import OF_TIME_LEFT, PublishService
+from ottla.cluster.messaging.publishing.publish_service import DEADLINE_FRACTION, PublishService
 from ottla.cluster.messaging.publishing.rounds import (
     ATTEMPT_S,
     CommittedBatches,
@@ -39,9 +39,9 @@ from ottla.storage.validated_batches import may_take_long, validate_batches
 
 PARTITIONS = 12
 """The fixed number of partitions of `__delayed_records`, enough to share the work among the nodes."""
-LARGEST_BYTES = 4 << 20
+BATCH_BYTES_MAX = 4 << 20
 """The largest batch. Copying it into another one blocks the event loop for five milliseconds per megabyte."""
-AGAIN_S = 1.0
+RETRY_S = 1.0
 ID_CHECK_SHARE = 0.1
 """The part of an attempt's time in which the topic's leader must say whether an id was used before."""
 
@@ -53,13 +53,11 @@ STORE_DELAYED: RpcMethod[DelayedBatches, CommittedBatches] = RpcMethod(
 
 
 class DelayedRequest(NamedTuple):
-    """One request's records for a partition.
-
-    partitions: the topic's number of partitions, or 0 if the client chose this one.
-    """
+    """One request's records for a partition."""
 
     batch: bytes
     partitions: int
+    """The topic's number of partitions, or 0 if the client chose this one."""
     due: DueTime
 
 
@@ -69,14 +67,14 @@ class _DelayLeaderLocator:
     def __init__(self, admin: AdminService) -> None:
         self._admin = admin
 
-    async def find(self, sent: DelayedBatches) -> int:
+    async def find(self, request: DelayedBatches) -> int:
         """Return the leader of the internal topic's partition, or -1 if there is none."""
         partitions = self._admin.image.topics_by_name[DELAYS_TOPIC].partitions
-        return partitions[partition_for(str(DelayTarget(sent.topic, sent.partition)), len(partitions))].leader
+        return partitions[partition_for(str(DelayTarget(request.topic, request.partition)), len(partitions))].leader
 
-    def describe(self, sent: DelayedBatches) -> str:
+    def describe(self, request: DelayedBatches) -> str:
         """Name the target in a message."""
-        return f"the leader of {DELAYS_TOPIC} for {sent.topic}-{sent.partition}"
+        return f"the leader of {DELAYS_TOPIC} for {request.topic}-{request.partition}"
 
 
 class DelayService:
@@ -92,26 +90,26 @@ class DelayService:
         settings: TopicSettings,
         partitions: ServedPartitions,
     ) -> None:
-        """leader: handles the partitions that this node leads."""
+        """`leader` handles the partitions that this node leads."""
         self._leader = leader
         self._rounds = publish.rounds
         self._leaders = peers.register(STORE_DELAYED, leader, _DelayLeaderLocator(admin))
         self._reused_ids = ReusedIds(partitions, admin, peers)
         self.clock = clock
         context = DeliveryContext(publish, EarlierAppends(partitions, admin, peers), self._reused_ids, admin, clock)
-        self._deliverer = DueRecordSender(leader, context)
+        self._sender = DueRecordSender(leader, context)
         self._admin = admin
         self._settings = settings
         configs = {"max.message.bytes": str(MAX_MESSAGE_BYTES)}
         self._own_topic = InternalTopic(admin, DELAYS_TOPIC, PARTITIONS, configs)
-        self._wanted = asyncio.Event()
+        self._topic_needed = asyncio.Event()
 
     async def run_coordinators(self) -> None:
         """Store and deliver until cancelled."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._leader.runtime.run_shards())
-            tasks.create_task(self._deliverer.send_due_records())
-            tasks.create_task(self._make_topic())
+            tasks.create_task(self._sender.send_due_records())
+            tasks.create_task(self._create_topic())
 
     def roles_changed(self, image: MetadataImage) -> None:
         """Open and close shards after the replicas have taken the roles in an image."""
@@ -121,24 +119,24 @@ class DelayService:
         """Close all shards."""
         self._leader.runtime.lease_ended()
 
-    async def _make_topic(self) -> None:
+    async def _create_topic(self) -> None:
         """Create the internal topic in the background, so that requests with short timeouts do not interrupt it."""
         while True:
-            await self._wanted.wait()
+            await self._topic_needed.wait()
             if DELAYS_TOPIC not in self._admin.image.topics_by_name:
                 await self._own_topic.create()
             if DELAYS_TOPIC not in self._admin.image.topics_by_name:
-                await asyncio.sleep(AGAIN_S)
-            self._wanted.clear()
+                await asyncio.sleep(RETRY_S)
+            self._topic_needed.clear()
 
     async def check(self, topic: str, batch: bytes, due: DueTime) -> None:
         """Raise the error with which the topic's leader would refuse the batch: when it is due, it is too late to
         report it. No other node authorizes the batch, so this also raises the error of `MetadataView.confirm_acls`.
         """
         await self._admin.confirm_acls()
-        if len(batch) > LARGEST_BYTES:
+        if len(batch) > BATCH_BYTES_MAX:
             raise BatchTooLargeError(
-                f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {LARGEST_BYTES}"
+                f"a batch of {len(batch)} bytes cannot be delayed; the largest that can has {BATCH_BYTES_MAX}"
             )
         config = self._settings.of(topic, self._admin.image).log
         if not may_take_long(batch):
@@ -158,7 +156,7 @@ class DelayService:
         if topic is None:
             raise UnknownTopicError(f"there is no topic {where.topic!r} any more")
         if DELAYS_TOPIC not in self._admin.image.topics_by_name:
-            self._wanted.set()
+            self._topic_needed.set()
             return retriable_refusal(f"{DELAYS_TOPIC} is being created")
         try:
             reused = await self._reused_ids.find(
@@ -171,7 +169,7 @@ class DelayService:
             DelayedBatch(batch, count, due.wall_ms, due.delay_ms) for batch, count, due in requests[: reused.index]
         ]
         sent = DelayedBatches(
-            where.topic, topic.topic_id, where.partition, int(OF_TIME_LEFT * timeout_s * 1000), batches
+            where.topic, topic.topic_id, where.partition, int(DEADLINE_FRACTION * timeout_s * 1000), batches
         )
         try:
             stored = await self._leaders.call_target_once(sent, timeout_s)

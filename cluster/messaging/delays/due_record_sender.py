@@ -17,7 +17,7 @@ from ottla.storage.work_steps import yield_to_loop
 
 DUE_PER_STEP = 1000
 """Due batches per iteration of the event loop: two or three milliseconds."""
-LOOK_AGAIN_S = 1.0
+CHECK_INTERVAL_S = 1.0
 """The longest time between two checks, because the clock may be set in between."""
 
 
@@ -27,8 +27,8 @@ class DueRecordSender:
     def __init__(self, leader: DelayLeader, context: DeliveryContext) -> None:
         self._leader = leader
         self._clock = context.clock
-        self._way = context
-        self._lanes: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
+        self._context = context
+        self._deliveries: dict[tuple[CoordinatorShard[DelayStateMachine], str], PartitionDelivery] = {}
 
     async def send_due_records(self) -> None:
         """Run until cancelled."""
@@ -55,28 +55,28 @@ class DueRecordSender:
                 if next_ms > now_ms:
                     first_ms = next_ms if first_ms is None else min(first_ms, next_ms)
                     break
-                for each in machine.due(now_ms, DUE_PER_STEP):
-                    self._queue_delivery(tasks, shard, each)
+                for due in machine.due(now_ms, DUE_PER_STEP):
+                    self._queue_delivery(tasks, shard, due)
                 await yield_to_loop()
         if first_ms is None:
             return None
-        return min(max(first_ms - self._clock.wall_ms(), 0) / 1000, LOOK_AGAIN_S)
+        return min(max(first_ms - self._clock.wall_ms(), 0) / 1000, CHECK_INTERVAL_S)
 
     def _queue_delivery(
         self, tasks: asyncio.TaskGroup, shard: CoordinatorShard[DelayStateMachine], due: PendingDelivery
     ) -> None:
         where = DelayKey.parse(due.name).where
         key = shard, str(where)
-        lane = self._lanes.get(key)
-        if lane is None:
-            lane = self._lanes[key] = PartitionDelivery(shard, where, self._way)
-            lane.waiting.append(due)
-            tasks.create_task(self._run(key, lane))
+        delivery = self._deliveries.get(key)
+        if delivery is None:
+            delivery = self._deliveries[key] = PartitionDelivery(shard, where, self._context)
+            delivery.waiting.append(due)
+            tasks.create_task(self._run(key, delivery))
         else:
-            lane.waiting.append(due)
+            delivery.waiting.append(due)
 
-    async def _run(self, key: tuple[CoordinatorShard[DelayStateMachine], str], lane: PartitionDelivery) -> None:
+    async def _run(self, key: tuple[CoordinatorShard[DelayStateMachine], str], delivery: PartitionDelivery) -> None:
         try:
-            await lane.run_delivery()
+            await delivery.run_delivery()
         finally:
-            del self._lanes[key]
+            del self._deliveries[key]

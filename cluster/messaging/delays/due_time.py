@@ -4,20 +4,19 @@ from typing import NamedTuple, Self
 
 from ottla.kraft.metadata.errors import InvalidRequestError
 
-LONGEST_DELAY_MS = 366 * 24 * 3600 * 1000
+MAX_DELAY_MS = 366 * 24 * 3600 * 1000
 """A year: a longer delay is most likely a mistake in the unit."""
 
 
 class DueTime(NamedTuple):
-    """A time in the future.
-
-    wall_ms: since the Unix epoch. delay_ms: the delay, if the client specified one instead of a time. The node that
-    stores the records counts it from their arrival: its clock may differ, and of two records with the same delay, the
-    first to arrive must be due first.
-    """
+    """A time in the future."""
 
     wall_ms: int
+    """Since the Unix epoch."""
     delay_ms: int | None = None
+    """The delay, if the client specified one instead of a time. The node that stores the records counts it from their
+    arrival: its clock may differ, and of two records with the same delay, the first to arrive must be due first.
+    """
 
     @classmethod
     def at(cls, at_ms: int, now_wall_ms: int) -> Self | None:
@@ -35,7 +34,7 @@ class DueTime(NamedTuple):
 
 
 def _check(delay_ms: int, what: str) -> None:
-    if delay_ms > LONGEST_DELAY_MS:
+    if delay_ms > MAX_DELAY_MS:
         raise InvalidRequestError(
             f"{what} is {delay_ms // 86_400_000} days ahead; records are kept for 366 days at most until they are due"
         )

@@ -28,12 +28,13 @@ READ_BYTES = 1 << 20
 
 
 class FindAppends(msgspec.Struct, frozen=True, array_like=True):
-    """Asks which of these producer ids a partition has received since `since_ms`. requests: 8 bytes for each id."""
+    """Asks which of these producer ids a partition has received since `since_ms`."""
 
     topic: str
     partition: int
     since_ms: int
     requests: bytes
+    """The ids, with 8 bytes each."""
 
 
 class FoundAppends(msgspec.Struct, frozen=True, array_like=True):
@@ -57,36 +58,36 @@ class EarlierAppends:
 
     async def find(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         """Return the requests that are committed. Raises OttlaError when that is currently unknown."""
-        question = FindAppends(*where, since_ms, array("Q", requests).tobytes())
+        query = FindAppends(*where, since_ms, array("Q", requests).tobytes())
         try:
-            found = await self._leaders.call_target_once(question, CALL_S)
+            reply = await self._leaders.call_target_once(query, CALL_S)
         except (PeerGoneError, UnknownTopicError) as error:
             raise NotCaughtUpError(f"the leader of {where} does not report what it contains: {error}") from error
-        return set(array("Q", found.requests))
+        return set(array("Q", reply.requests))
 
-    async def handle_rpc(self, asked: FindAppends) -> FoundAppends:
+    async def handle_rpc(self, query: FindAppends) -> FoundAppends:
         """Answer a query. Raises InvalidRequestError for malformed data, OttlaError when the answer is unknown."""
         try:
-            requests = array("Q", asked.requests)
+            requests = array("Q", query.requests)
         except ValueError as error:
             raise InvalidRequestError(f"these are not producer ids: {error}") from error
-        found = await self._search_log(DelayTarget(asked.topic, asked.partition), asked.since_ms, requests)
-        return FoundAppends(array("Q", found).tobytes())
+        appended = await self._search_log(DelayTarget(query.topic, query.partition), query.since_ms, requests)
+        return FoundAppends(array("Q", appended).tobytes())
 
     async def _search_log(self, where: DelayTarget, since_ms: int, requests: Collection[int]) -> set[int]:
         partition = self._partitions.serve(*where)
         epoch = partition.leader().leader_epoch
-        wanted, found, last = set(requests), set[int](), -1
+        producer_ids, appended, last = set(requests), set[int](), -1
         offset, end = partition.log.appended_since(since_ms), partition.log.log_end_offset
         while offset < end:
             read = await read_without_blocking(partial(partition.read, offset, READ_BYTES, end_offset=end))
             for _, header in iter_headers(read.batches):
-                if header.producer_id in wanted:
-                    found.add(header.producer_id)
+                if header.producer_id in producer_ids:
+                    appended.add(header.producer_id)
                     last = header.base_offset
             offset = read.next_offset if read.batches else end
             await yield_to_loop()
             partition.leader_in(epoch)
         if last >= partition.high_watermark:
             raise ReplicasTimedOutError(f"{partition.name} contains them but has not committed them yet")
-        return found
+        return appended

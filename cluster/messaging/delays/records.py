@@ -21,10 +21,11 @@ class DelayTarget(NamedTuple):
 
 
 class DelayKey(NamedTuple):
-    """Identifies a stored batch. request: the producer id in the batch (storage/producers/request_ids)."""
+    """Identifies a stored batch."""
 
     where: DelayTarget
     request: int
+    """The producer id in the batch (storage/producers/request_ids)."""
 
     def __str__(self) -> str:
         """Return the key in the log."""
@@ -38,14 +39,12 @@ class DelayKey(NamedTuple):
 
 
 class DelayValue(msgspec.Struct, frozen=True, array_like=True):
-    """The value in the log.
-
-    partitions: the topic's number of partitions when keys were assigned to them, or 0 if the client chose this one.
-    """
+    """A delayed batch as it is stored in the log."""
 
     due_ms: int
     topic_id: UUID
     partitions: int
+    """The topic's number of partitions when keys were assigned to them, or 0 if the client chose this one."""
     batch: bytes
     version: int = 1
 
@@ -61,16 +60,17 @@ class _DelayHeader(msgspec.Struct, frozen=True, array_like=True):
 
 
 class DelayRecord(NamedTuple):
-    """One record of the log. kept: None once it was appended to its topic, or never will be."""
+    """One record of the log."""
 
     name: str
-    kept: DelayValue | None
+    value: DelayValue | None
+    """None once the batch was appended to its topic, or never will be."""
     stands_alone: bool = True
 
     def encoded(self) -> tuple[bytes, bytes | None]:
         """Return the key and value for the log."""
-        value = None if self.kept is None else msgspec.msgpack.encode(self.kept)
-        return self.name.encode(), value
+        encoded = None if self.value is None else msgspec.msgpack.encode(self.value)
+        return self.name.encode(), encoded
 
 
 class UnreadableDelayError(OttlaError):

@@ -21,29 +21,29 @@ def with_new_id(name: DelayKey, value: DelayValue) -> tuple[DelayKey, DelayValue
     return DelayKey(name.where, request), msgspec.structs.replace(value, batch=batch)
 
 
-def regrouped(name: DelayKey, kept: DelayValue, partitions: int) -> list[tuple[DelayKey, DelayValue]]:
+def regrouped(name: DelayKey, value: DelayValue, partitions: int) -> list[tuple[DelayKey, DelayValue]]:
     """Split a batch after partitions were added to its topic, so that each key goes to its new partition.
 
     Returns the original batch if nothing moves. Records without a key stay.
     """
-    topic, here = name.where
+    topic, old_partition = name.where
     builders: dict[int, BatchBuilder] = {}
-    for record in decode_batches(kept.batch):
-        there = here if record.key is None else partition_for_key(record.key, partitions)
-        builder = builders.setdefault(there, BatchBuilder())
+    for record in decode_batches(value.batch):
+        new_partition = old_partition if record.key is None else partition_for_key(record.key, partitions)
+        builder = builders.setdefault(new_partition, BatchBuilder())
         builder.append(record.timestamp_ms, record.key, record.value, record.headers)
-    if builders.keys() == {here}:
-        return [(name, kept)]
+    if builders.keys() == {old_partition}:
+        return [(name, value)]
     return [
         (
-            DelayKey(DelayTarget(topic, there), name.request),
+            DelayKey(DelayTarget(topic, new_partition), name.request),
             DelayValue(
-                kept.due_ms,
-                kept.topic_id,
+                value.due_ms,
+                value.topic_id,
                 partitions,
                 builder.build(producer_id=name.request, producer_epoch=0, base_sequence=0),
-                kept.version,
+                value.version,
             ),
         )
-        for there, builder in builders.items()
+        for new_partition, builder in builders.items()
     ]

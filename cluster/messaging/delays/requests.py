@@ -12,14 +12,12 @@ from ottla.cluster.messaging.delays.state_machine import DelayStateMachine
 
 
 class StoreDelay(NamedTuple):
-    """Store a request's records until they are due. A repeated request has no effect.
-
-    delay_ms: replaces `kept.due_ms` (see `DueTime`).
-    """
+    """Store a request's records until they are due. A repeated request has no effect."""
 
     name: DelayKey
-    kept: DelayValue
+    value: DelayValue
     delay_ms: int | None
+    """Replaces `value.due_ms` (see `DueTime`)."""
 
     @property
     def key(self) -> str:
@@ -30,12 +28,12 @@ class StoreDelay(NamedTuple):
         self, machine: DelayStateMachine, pending_reply: PendingReply[None], now: Timestamps
     ) -> CoordinatorStep[DelayRecord]:
         """Store the records, unless the same request already waits."""
-        name, kept = str(self.name), self.kept
+        name, value = str(self.name), self.value
         if name in machine.waiting:
             return CoordinatorStep[DelayRecord]().answer(pending_reply, None)
         if self.delay_ms is not None:
-            kept = msgspec.structs.replace(kept, due_ms=now.wall_ms + self.delay_ms)
-        return CoordinatorStep(records=[DelayRecord(name, kept)]).answer(pending_reply, None)
+            value = msgspec.structs.replace(value, due_ms=now.wall_ms + self.delay_ms)
+        return CoordinatorStep(records=[DelayRecord(name, value)]).answer(pending_reply, None)
 
 
 class RepartitionDelay(NamedTuple):
@@ -54,7 +52,7 @@ class RepartitionDelay(NamedTuple):
     ) -> CoordinatorStep[DelayRecord]:
         """Delete the old batch and store the new ones in one step."""
         records = [DelayRecord(str(self.name), None, stands_alone=False)]
-        records += (DelayRecord(str(name), kept, stands_alone=False) for name, kept in self.parts)
+        records += (DelayRecord(str(name), value, stands_alone=False) for name, value in self.parts)
         return CoordinatorStep(records=records).answer(pending_reply, None)
 
 

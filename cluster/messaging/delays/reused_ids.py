@@ -25,9 +25,10 @@ class FindReusedId(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ReusedId(msgspec.Struct, frozen=True, array_like=True):
-    """The first batch that the leader would refuse because of its id, and why. index: None if there is none."""
+    """The first batch that the leader would refuse because of its id, and why."""
 
     index: int | None = None
+    """None if there is no such batch."""
     reason: str = ""
 
 

@@ -19,7 +19,7 @@ from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 from ottla.storage.producers.request_ids import KEPT_MS
 
 READ_PER_STEP = 2000
-FORGET_AGAIN_MS = 1000
+MARK_RETRY_MS = 1000
 KNOWN_MS = KEPT_MS - SKEW_MAX_MS
 """How long after a send the topic's log still recognizes its requests, by any node's clock."""
 
@@ -33,16 +33,16 @@ class DeliveryTimer(Protocol):
 
 
 class PendingDelivery(msgspec.Struct, gc=False):
-    """A batch that is not delivered yet.
-
-    offset: its offset in the log. known_until_ms: 0 if it was not sent yet. Otherwise it may already be in its
-    partition and must not go to another one; until this time the partition's log recognizes its request id.
-    """
+    """A batch that is not delivered yet."""
 
     name: str
     due_ms: int
     offset: int
+    """Its offset in `__delayed_records`."""
     known_until_ms: int = 0
+    """0 if it was not sent yet. Otherwise it may already be in its partition and must not go to another one; until this
+    time the partition's log recognizes its request id.
+    """
 
 
 class DelayStateMachine:
@@ -57,10 +57,10 @@ class DelayStateMachine:
         self._next_offset = -1
         # An earlier coordinator may have sent batches up to this offset that are due by this time. The time allows for
         # a difference between their clocks.
-        self._left_until = -1
-        self._begun_until_ms = 0
+        self._inherited_until_offset = -1
+        self._inherited_until_ms = 0
         # Delivered batches that could not be marked in the log. By partition: when to retry, and their names.
-        self._unsaid: dict[str, tuple[int, list[str]]] = {}
+        self._unmarked: dict[str, tuple[int, list[str]]] = {}
 
     # For the task that delivers due records.
 
@@ -69,32 +69,32 @@ class DelayStateMachine:
         """Return when the next batch is due, since the Unix epoch, or None if nothing waits."""
         return self._by_time[0][0] if self._by_time else None
 
-    def due(self, wall_ms: int, most: int) -> list[PendingDelivery]:
+    def due(self, wall_ms: int, max_batches: int) -> list[PendingDelivery]:
         """Return the due batches that were not returned before, ordered by time, then by arrival."""
-        found: list[PendingDelivery] = []
+        due: list[PendingDelivery] = []
         looked_at = 0
-        while self._by_time and self._by_time[0][0] <= wall_ms and looked_at < most:
+        while self._by_time and self._by_time[0][0] <= wall_ms and looked_at < max_batches:
             looked_at += 1
-            _, _, each = heapq.heappop(self._by_time)
+            _, _, delivery = heapq.heappop(self._by_time)
             # A batch that was stored twice is in the heap twice.
-            if self.waiting.get(each.name) is each:
-                if each.offset <= self._left_until and each.due_ms <= self._begun_until_ms:
-                    each.known_until_ms = each.due_ms + KNOWN_MS
-                found.append(each)
-        return found
+            if self.waiting.get(delivery.name) is delivery:
+                if delivery.offset <= self._inherited_until_offset and delivery.due_ms <= self._inherited_until_ms:
+                    delivery.known_until_ms = delivery.due_ms + KNOWN_MS
+                due.append(delivery)
+        return due
 
     def delivered(self, where: str, names: Sequence[str], now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Mark batches as finished in the log, and retry until that succeeds."""
         return CoordinatorStep(
-            records=[DelayRecord(each, None) for each in names],
-            on_failure=partial(self._marking_failed, where, names, now.now_ms + FORGET_AGAIN_MS),
+            records=[DelayRecord(name, None) for name in names],
+            on_failure=partial(self._marking_failed, where, names, now.now_ms + MARK_RETRY_MS),
         )
 
     def _marking_failed(
-        self, where: str, names: Sequence[str], again_ms: int, _cause: OttlaError
+        self, where: str, names: Sequence[str], retry_ms: int, _cause: OttlaError
     ) -> CoordinatorStep[DelayRecord]:
-        _, others = self._unsaid.get(where, (0, []))
-        self._unsaid[where] = again_ms, [*others, *names]
+        _, others = self._unmarked.get(where, (0, []))
+        self._unmarked[where] = retry_ms, [*others, *names]
         return CoordinatorStep()
 
     # CoordinatorStateMachine and TracksOffsets.
@@ -113,42 +113,42 @@ class DelayStateMachine:
 
     def read_all(self) -> Iterator[None]:
         """Sort the loaded batches by time."""
-        for number, each in enumerate(self.waiting.values(), 1):
-            heapq.heappush(self._by_time, (each.due_ms, each.offset, each))
+        for number, delivery in enumerate(self.waiting.values(), 1):
+            heapq.heappush(self._by_time, (delivery.due_ms, delivery.offset, delivery))
             if number % READ_PER_STEP == 0:
                 yield
 
     def loaded(self, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Start delivering. Earlier batches may have been sent by the previous coordinator."""
-        self._left_until = self._next_offset
-        self._begun_until_ms = now.wall_ms + SKEW_MAX_MS
+        self._inherited_until_offset = self._next_offset
+        self._inherited_until_ms = now.wall_ms + SKEW_MAX_MS
         self._alarm.set()
         return CoordinatorStep()
 
     def replay(self, records: Sequence[DelayRecord]) -> None:
         """Apply committed records."""
         for offset, record in enumerate(records, self._next_offset):
-            if record.kept is None:
+            if record.value is None:
                 self.waiting.pop(record.name, None)
                 continue
-            each = PendingDelivery(record.name, record.kept.due_ms, offset)
-            self.waiting[each.name] = each
-            heapq.heappush(self._by_time, (each.due_ms, offset, each))
-            if self._by_time[0][2] is each:
+            delivery = PendingDelivery(record.name, record.value.due_ms, offset)
+            self.waiting[delivery.name] = delivery
+            heapq.heappush(self._by_time, (delivery.due_ms, offset, delivery))
+            if self._by_time[0][2] is delivery:
                 self._alarm.set()
 
     def expire(self, key: str, now: Timestamps) -> CoordinatorStep[DelayRecord]:
         """Retry to mark delivered batches."""
-        again_ms, names = self._unsaid.get(key, (0, []))
-        if not names or again_ms > now.now_ms:
+        retry_ms, names = self._unmarked.get(key, (0, []))
+        if not names or retry_ms > now.now_ms:
             return CoordinatorStep()
-        del self._unsaid[key]
+        del self._unmarked[key]
         return self.delivered(key, names, now)
 
     def next_deadline_ms(self, key: str) -> int | None:
         """Return when marking must be retried."""
-        found = self._unsaid.get(key)
-        return None if found is None else found[0]
+        unmarked = self._unmarked.get(key)
+        return None if unmarked is None else unmarked[0]
 
     def deadlines(self) -> Iterable[tuple[str, int]]:
         """Return nothing: no deadlines exist after loading."""

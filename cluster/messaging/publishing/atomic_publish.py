@@ -67,13 +67,14 @@ class Receipt(msgspec.Struct, frozen=True, array_like=True):
 
 
 class AtomicRequest(NamedTuple):
-    """A request. batches: returns one batch for each partition, given `Receipt.partition_counts`."""
+    """A PublishAtomic request."""
 
     caller: Caller
     request_id: str
     digest: bytes
     topics: Sequence[str]
     batches: Callable[[tuple[int, ...]], Awaitable[Sequence[PartitionBatches]]]
+    """Returns one batch for each partition, given `Receipt.partition_counts`."""
 
     @property
     def transactional_id(self) -> str:

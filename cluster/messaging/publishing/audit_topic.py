@@ -38,7 +38,9 @@ class AuditTopic:
             if builders[-1].size > BATCH_BYTES:
                 builders.append(BatchBuilder())
             builders[-1].append(self._clock.wall_ms(), None, line)
-        batches = [each.build(producer_id=id_of(uuid4().hex), producer_epoch=0, base_sequence=0) for each in builders]
+        batches = [
+            builder.build(producer_id=id_of(uuid4().hex), producer_epoch=0, base_sequence=0) for builder in builders
+        ]
         published = await self._publish.publish(AUDIT_WRITER, AUDIT_TOPIC, 0, batches, WRITE_S)
         if published.error is not None:
             raise published.error

@@ -59,11 +59,12 @@ PUBLISH: RpcMethod[PublishBatches, CommittedBatches] = RpcMethod(
 
 
 class _Request(NamedTuple):
-    """A request in a round. reply: None if its batches cannot be written together with others."""
+    """A request in a round."""
 
     sent: PublishBatches
     received_ns: int
     reply: asyncio.Future[CommittedBatches | None]
+    """Its result is None if the batches cannot be written together with others."""
 
 
 class PublishLeader:
@@ -146,7 +147,7 @@ class PublishLeader:
         call_when_replicated(results, timeout_s, on_end, produce.traffic)
 
     def _may_join(self, sent: PublishBatches, request_ids: set[int]) -> bool:
-        """Return whether the caller may append and repeats no request. request_ids: those of the round; it grows."""
+        """Return whether the caller may append and repeats no request. Adds its ids to those of the round."""
         try:
             partition = self._produce.partition(sent.caller, PartitionBatches(sent.topic, sent.partition, b""))
             partition.require_writable(acks_all=True)

@@ -34,7 +34,7 @@ from ottla.records.buffer import Buffer
 from ottla.storage.errors import BatchTooLargeError
 from ottla.storage.log_config import MAX_MESSAGE_BYTES
 
-OF_TIME_LEFT = 0.9
+DEADLINE_FRACTION = 0.9
 """The leader's share of an attempt's timeout, so that it can still report what it waits for."""
 
 
@@ -60,7 +60,7 @@ class PublishService:
         authorizer: Authorizer,
         settings: TopicSettings,
     ) -> None:
-        """leader: handles the partitions that this node leads."""
+        """`leader` handles the partitions that this node leads."""
         self.rounds = PublishRounds()
         self._node_id = node_id
         self._settings = settings
@@ -75,11 +75,11 @@ class PublishService:
         """
         check_not_internal(topic)
         self._authorizer.authorize(caller, "Publish", TOPIC, topic)
-        certain = await self._metadata_view.refresh_topics((topic,))
-        found = self._metadata_view.image.topics_by_name.get(topic)
-        if found is not None:
-            return len(found.partitions)
-        if certain:
+        is_current = await self._metadata_view.refresh_topics((topic,))
+        topic_image = self._metadata_view.image.topics_by_name.get(topic)
+        if topic_image is not None:
+            return len(topic_image.partitions)
+        if is_current:
             raise UnknownTopicError(f"there is no topic {topic!r}: `ottla topics create {topic}` creates it")
         raise NotCaughtUpError(
             f"node {self._node_id} does not know topic {topic!r} and cannot reach a controller: try another node"
@@ -92,14 +92,14 @@ class PublishService:
         # The limit may have just been raised.
         await self._metadata_view.catch_up()
         if len(batch) > (limit := self._max_message_bytes(topic)):
-            wanted = len(batch)
-            way_out = "send fewer at a time"
-            if wanted <= MAX_MESSAGE_BYTES:
-                command = f"ottla topics alter {topic} --config max.message.bytes={wanted}"
-                way_out += f", or raise it with `{command}`"
+            size = len(batch)
+            remedy = "send fewer at a time"
+            if size <= MAX_MESSAGE_BYTES:
+                command = f"ottla topics alter {topic} --config max.message.bytes={size}"
+                remedy += f", or raise it with `{command}`"
             raise BatchTooLargeError(
-                f"the records for one partition of {topic} take {wanted} bytes, and its max.message.bytes is {limit}: "
-                f"{way_out}"
+                f"the records for one partition of {topic} take {size} bytes, and its max.message.bytes is {limit}: "
+                f"{remedy}"
             )
 
     def check_writable(self, topic: str, partition: int) -> None:
@@ -184,6 +184,6 @@ class _PartitionLeader(NamedTuple):
         return True
 
     async def attempt(self, batches: Sequence[bytes], timeout_s: float) -> CommittedBatches:
-        timeout_ms = int(OF_TIME_LEFT * timeout_s * 1000)
+        timeout_ms = int(DEADLINE_FRACTION * timeout_s * 1000)
         sent = PublishBatches(self.caller, self.topic, self.partition, timeout_ms, batches, self.transactional_id)
         return await self.service.send(sent, timeout_s)

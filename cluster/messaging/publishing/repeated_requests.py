@@ -22,33 +22,33 @@ async def check_repeat(partition: Partition, offset: int, sent: bytes) -> None:
     """
     log, leader_epoch = partition.log, partition.leader_epoch
     try:
-        kept = await read_without_blocking(partial(log.read, offset, len(sent), end_offset=log.log_end_offset))
+        stored = await read_without_blocking(partial(log.read, offset, len(sent), end_offset=log.log_end_offset))
     except OffsetOutOfRangeError:
         return
     partition.leader_in(leader_epoch)
-    header = parse_header(kept)
+    header = parse_header(stored)
     if header.base_offset == offset and header.records_count == header.last_offset_delta + 1:
-        await check_same(kept, sent, partition.name)
+        await check_same(stored, sent, partition.name)
 
 
-async def check_same(kept: Buffer, sent: Buffer, where: str) -> None:
+async def check_same(stored: Buffer, sent: Buffer, where: str) -> None:
     """Raise InvalidRecordError when two batches differ in more than their timestamps.
 
     `sent` is not compressed. Timestamps and expiries may differ because the node sets them.
     """
-    known, given = parse_header(kept), parse_header(sent)
-    if known.records_count != given.records_count:
+    stored_header, sent_header = parse_header(stored), parse_header(sent)
+    if stored_header.records_count != sent_header.records_count:
         raise _reused(where)
-    if known.compression == Compression.NONE:
-        ours = memoryview(kept)[HEADER_BYTES : known.size]
-        if ours == memoryview(sent)[HEADER_BYTES : given.size]:
+    if stored_header.compression == Compression.NONE:
+        stored_records = memoryview(stored)[HEADER_BYTES : stored_header.size]
+        if stored_records == memoryview(sent)[HEADER_BYTES : sent_header.size]:
             return
-        records = decode_batch(kept)
+        records = decode_batch(stored)
     else:
-        records = await run_in_cpu_thread(decode_batch, kept)
+        records = await run_in_cpu_thread(decode_batch, stored)
     yield_budget = YieldBudget()
-    for one, other in zip(records, decode_batch(sent), strict=True):
-        if _content(one) != _content(other):
+    for stored_record, sent_record in zip(records, decode_batch(sent), strict=True):
+        if _content(stored_record) != _content(sent_record):
             raise _reused(where)
         await yield_budget.pause()
 

@@ -188,7 +188,7 @@ class PublishRounds:
     def submit(
         self, destination: Destination, batch: object, size: int, max_wait_s: float, order: PublishOrder | None = None
     ) -> Outcome:
-        """Send a batch after the destination's earlier ones. batch: as `Destination.attempt` takes it."""
+        """Send a batch, in the form that `Destination.attempt` takes, after the destination's earlier ones."""
         loop = asyncio.get_running_loop()
         pending = _PendingBatch(batch, size, max_wait_s, loop.time() + max_wait_s, order, loop.create_future())
         if self._tasks is None:

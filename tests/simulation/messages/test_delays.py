@@ -163,7 +163,7 @@ def when_said(death: Death, patch: pytest.MonkeyPatch) -> None:
 
     def said(self: PartitionDelivery, sent: Any) -> None:
         done(self, sent)
-        death.marks(self._way.publish._node_id)
+        death.marks(self._context.publish._node_id)
 
     patch.setattr(PartitionDelivery, "_done", said)
 

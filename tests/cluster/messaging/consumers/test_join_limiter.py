@@ -4,7 +4,7 @@ import asyncio
 
 import pytest
 
-from ottla.cluster.messaging.consumers.join_limiter import LONGEST_S, MAX_CONCURRENT_JOINS, JoinLimiter
+from ottla.cluster.messaging.consumers.join_limiter import MAX_CONCURRENT_JOINS, MAX_HOLD_S, JoinLimiter
 from ottla.lab.loop import simulate
 
 
@@ -45,7 +45,7 @@ def test_a_hanging_join_delays_others_only_briefly() -> None:
         return first_s, loop.time() - began_s
 
     first_s, both_s = simulate(run())
-    assert first_s == pytest.approx(LONGEST_S, abs=0.01)
+    assert first_s == pytest.approx(MAX_HOLD_S, abs=0.01)
     assert both_s == pytest.approx(0.2, abs=0.01)
 
 

@@ -4,7 +4,7 @@ import pytest
 from google.protobuf.timestamp_pb2 import Timestamp
 
 from ottla.cluster.listeners.grpc.publish import due_of
-from ottla.cluster.messaging.delays.due_time import LONGEST_DELAY_MS, DueTime
+from ottla.cluster.messaging.delays.due_time import MAX_DELAY_MS, DueTime
 from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.v1 import messaging_pb2 as pb
 
@@ -40,7 +40,7 @@ def test_a_past_time_is_due_at_once(past_ms: int) -> None:
     [
         ({"delay_ms": 1, "deliver_at": at(NOW_MS)}, "use only one"),
         ({"delay_ms": -1}, "leave it out"),
-        ({"deliver_at": at(NOW_MS + LONGEST_DELAY_MS + 1)}, "366 days at most"),
+        ({"deliver_at": at(NOW_MS + MAX_DELAY_MS + 1)}, "366 days at most"),
         ({"deliver_at": Timestamp(seconds=2**63 - 1)}, "366 days at most"),
         ({"deliver_at": Timestamp(seconds=1, nanos=-1)}, "nanos"),
         ({"deliver_at": Timestamp(seconds=1, nanos=10**9)}, "nanos"),

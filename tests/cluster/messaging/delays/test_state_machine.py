@@ -8,7 +8,7 @@ from ottla.cluster.coordination.step import CoordinatorReply, CoordinatorStep, P
 from ottla.cluster.coordination.timestamps import Timestamps
 from ottla.cluster.messaging.delays.records import DelayKey, DelayRecord, DelayTarget, DelayValue
 from ottla.cluster.messaging.delays.requests import FinishDelay, RepartitionDelay, StoreDelay
-from ottla.cluster.messaging.delays.state_machine import FORGET_AGAIN_MS, KNOWN_MS, DelayStateMachine
+from ottla.cluster.messaging.delays.state_machine import KNOWN_MS, MARK_RETRY_MS, DelayStateMachine
 from ottla.kraft.metadata.soft_state.broker_clocks import SKEW_MAX_MS
 
 WHERE = DelayTarget("t", 0)
@@ -133,7 +133,7 @@ def test_a_failed_write_of_a_delivery_is_retried() -> None:
     assert step.on_failure(CoordinatorNotAvailableError("too few replicas")) == CoordinatorStep()
     assert name in log.machine.waiting
     agadelay_ms = log.machine.next_deadline_ms(str(WHERE))
-    assert agadelay_ms == NOW.now_ms + FORGET_AGAIN_MS
+    assert agadelay_ms == NOW.now_ms + MARK_RETRY_MS
     assert log.machine.expire(str(WHERE), Timestamps(agadelay_ms - 1, 0)) == CoordinatorStep()
     log.keep(log.machine.expire(str(WHERE), Timestamps(agadelay_ms, 0)))
     assert not log.machine.waiting
