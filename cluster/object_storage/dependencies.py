@@ -24,7 +24,7 @@ from ottla.storage.disk import Disk
 
 
 class StorageDependencies(NamedTuple):
-    """disk: its threads do long work. open_store: None for real buckets and folders."""
+    """Gives the jobs of object storage access to their node."""
 
     config: NodeConfig
     metadata: Metadata
@@ -37,7 +37,9 @@ class StorageDependencies(NamedTuple):
     clock: Clock
     rng: random.Random
     disk: Disk
+    """Runs long computations in its threads."""
     open_store: Callable[[str], ObjectStore] | None
+    """Replaces real buckets and folders, unless it is None."""
 
     @property
     def url(self) -> str:

@@ -34,13 +34,14 @@ def partition_folder(cluster_id: str, topic_id: UUID, partition: int) -> str:
 
 
 class ObjectName(NamedTuple):
-    """The name of an object with records. digest: of its manifest, so other content never gets the same name."""
+    """The name of an object with records."""
 
     base_offset: int
     end_offset: int
     leader_epoch: int
     manifest_bytes: int
     digest: str
+    """The digest of its manifest, so other content never gets the same name."""
 
     def __str__(self) -> str:
         return "-".join(map(str, self))
@@ -53,13 +54,11 @@ class ObjectName(NamedTuple):
 
 
 class RestorePoint(NamedTuple):
-    """What the key of a restore point says. Unless it is partial, it has all records committed before `time_ms`.
-
-    sequence: orders the restore points of a cluster, whatever its clocks said.
-    """
+    """What the key of a restore point says. Unless it is partial, it has all records committed before `time_ms`."""
 
     cluster_id: str
     sequence: int
+    """Orders the restore points of a cluster, whatever its clocks said."""
     time_ms: int
     topics: int
     partitions: int

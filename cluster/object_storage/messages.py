@@ -30,17 +30,16 @@ class CheckStore(Struct, frozen=True, tag=True):
 
 
 class CutStep(Struct, frozen=True, tag=True):
-    """Asks a leader to hold some high watermarks and to note others. is_first: it also notes all start offsets.
-
-    may_be_partial: a partition that cannot be uploaded, or that lacks a marker, is listed instead of failing the cut.
-    """
+    """Asks a leader to hold some high watermarks and to note others."""
 
     cut_id: str
     hold: LeaderEpochs
     note: LeaderEpochs
     is_first: bool
+    """Whether it also notes all start offsets."""
     awaits_markers: bool
     may_be_partial: bool
+    """A partition that cannot be uploaded, or that lacks a marker, is listed instead of failing the cut."""
 
 
 class CollectCut(Struct, frozen=True, tag=True):
@@ -60,21 +59,21 @@ class CreateRestorePoint(Struct, frozen=True, tag=True):
 
 
 class Restore(Struct, frozen=True, tag=True):
-    """Asks the active controller to restore the newest restore point that is not after `at_ms`.
-
-    url: "" for the cluster's store. cluster_id: of the source; needed if several use the URL. topic: "" for all.
-    topic_id: needed if several topics had that name. partial: needed if the newest restore point is partial; False
-    selects the newest complete one.
-    """
+    """Asks the active controller to restore the newest restore point that is not after `at_ms`."""
 
     url: str = ""
+    """Empty for the cluster's store."""
     cluster_id: str = ""
+    """The source cluster. It is needed if several use the URL."""
     at_ms: int | None = None
     topic: str = ""
+    """Empty for all topics."""
     new_name: str = ""
     validate_only: bool = False
     topic_id: UUID | None = None
+    """Needed if several topics had that name."""
     partial: bool | None = None
+    """Needed if the newest restore point is partial. False selects the newest complete one."""
 
 
 class DescribeProblems(Struct, frozen=True, tag=True):
@@ -82,12 +81,13 @@ class DescribeProblems(Struct, frozen=True, tag=True):
 
 
 class StorageReply(Struct, frozen=True, omit_defaults=True):
-    """The reply to any of these requests. incomplete: the topic and number of partitions that make a cut partial."""
+    """The reply to any of these requests."""
 
     logs: Sequence[tuple[TopicIdPartition, RemoteLog | None]] = ()
     restore_point: RestorePoint | None = None
     notes: Sequence[str] = ()
     incomplete: Sequence[tuple[str, int]] = ()
+    """The topic and number of the partitions that make a cut partial."""
 
 
 StorageRequest = CheckStore | CutStep | CollectCut | EndCut | CreateRestorePoint | Restore | DescribeProblems

@@ -27,11 +27,12 @@ ACCEPT_S = 10.0
 
 
 class PartitionLoss(NamedTuple):
-    """Lost records of a partition. loss: None while its leader cannot find out what the store has."""
+    """Lost records of a partition."""
 
     topic: str
     identity: TopicIdPartition
     loss: Loss | None
+    """None while its leader cannot find out what the store has."""
 
     @property
     def needs_operator(self) -> bool:
@@ -52,31 +53,28 @@ class PartitionLoss(NamedTuple):
 
 
 class BackupStatus(NamedTuple):
-    """What the metadata says about the cluster's backup and about restores.
-
-    restore_point_ms: the time of the newest restore point in the store, or 0. sources: the stores of other objects
-    that partitions or this restore point still need. source_bytes: what is left to copy or download from there.
-    problems: what is known against a complete restore, other than the losses.
-    """
+    """What the metadata says about the cluster's backup and about restores."""
 
     url: str
     interval_ms: int
     restore_point_ms: int
+    """The time of the newest restore point in the store, or 0."""
     remote_bytes: int
     sources: list[str]
+    """The stores of other objects that partitions or this restore point still need."""
     source_bytes: int
+    """What is left to copy or download from the sources."""
     downloading_partitions: int
     losses: list[PartitionLoss]
     problems: list[str]
+    """What is known against a complete restore, other than the losses."""
 
 
 class RestorePointAge(NamedTuple):
-    """age_ms: of the newest complete restore point if one `exists`, else of this node's wait for it.
-
-    All are 0 without a store.
-    """
+    """Says whether the backup is on schedule. All fields are 0 without a store."""
 
     age_ms: int = 0
+    """The age of the newest complete restore point if one `exists`, else how long this node has waited for it."""
     interval_ms: int = 0
     exists: bool = False
 
@@ -176,7 +174,15 @@ class ObjectStorageService:
                 "the newest restore point is lost, or may need an object that was; the next one replaces it"
             )
         return BackupStatus(
-            node.url, interval_ms, time_ms, remote_bytes, sorted(sources), source_bytes, downloading, losses, problems
+            url=node.url,
+            interval_ms=interval_ms,
+            restore_point_ms=time_ms,
+            remote_bytes=remote_bytes,
+            sources=sorted(sources),
+            source_bytes=source_bytes,
+            downloading_partitions=downloading,
+            losses=losses,
+            problems=problems,
         )
 
     async def accept_loss(self, identity: TopicIdPartition, offsets: range | None) -> PartitionLoss:

@@ -96,7 +96,7 @@ class StoreCheck:
         self._node = node
         self._stores = stores
         self._peers = peers
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._sharing: dict[int, tuple[str, int]] = {}
         """By node id: the URL of its last successful check, and its broker epoch then."""
 
@@ -154,7 +154,7 @@ class StoreCheck:
 
         A node that is down is assumed to see a bucket, but not a folder.
         """
-        async with self._turn:
+        async with self._lock:
             if self._unchecked(url, fenced=False):
                 await self.check_nodes(url)
         if url.startswith("file:") and (down := self._unchecked(url, fenced=True)):

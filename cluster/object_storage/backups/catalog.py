@@ -35,14 +35,13 @@ _VERSION = b"\x01"
 
 
 class SavedMetadata(NamedTuple):
-    """The content of a restore point. static: the broker settings of the node that has written it.
-
-    incomplete: the topic and number of the partitions that are missing or older.
-    """
+    """The content of a restore point."""
 
     image: MetadataImage
     static: Mapping[str, str]
+    """The broker settings of the node that has written it."""
     incomplete: tuple[tuple[str, int], ...]
+    """The topic and number of the partitions that are missing or older."""
     has_authorizer: bool
 
 
@@ -55,13 +54,14 @@ class SavedTopic(NamedTuple):
 
 
 class _Content(msgspec.Struct, array_like=True):
-    """topics: repeats a part of the snapshot, which takes long to decode."""
+    """A restore point as it is stored."""
 
     url: str
     static: dict[str, str]
     has_authorizer: bool
     incomplete: tuple[tuple[str, int], ...]
     topics: dict[str, SavedTopic]
+    """Repeats a part of the snapshot, which takes long to decode."""
     snapshot: bytes
 
 

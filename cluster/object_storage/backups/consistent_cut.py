@@ -66,7 +66,8 @@ _KINDS = {
 class ConsistentCut:
     """One attempt of the active controller. It fails if a partition changes its leader before it is uploaded.
 
-    may_be_partial: a partition that cannot take part gets what it had uploaded before, and is listed in `incomplete`.
+    With `may_be_partial`, a partition that cannot take part gets what it had uploaded before, and is listed in
+    `incomplete`.
     """
 
     def __init__(self, node: StorageDependencies, peers: StoragePeers, *, may_be_partial: bool) -> None:
@@ -76,7 +77,7 @@ class ConsistentCut:
         self._peers = peers
         self._cut_id = node.random_name()
         self._brokers = [broker.node_id for broker in node.metadata.image.brokers.values() if not broker.fenced]
-        self._asked: dict[TopicIdPartition, PartitionRegistration] = {}
+        self._registrations: dict[TopicIdPartition, PartitionRegistration] = {}
         self._missing: set[TopicIdPartition] = set()
         self._skipped: set[TopicIdPartition] = set()
 
@@ -89,9 +90,9 @@ class ConsistentCut:
             for held, noted in STEPS[1:]:
                 image = await self._take_step(held, noted)
             # A new leader, or a new coordinator, would have ignored the steps.
-            now = await self._current_image()
-            await self._check_leaders(self._asked)
-            if now.topic(TRANSACTIONS_TOPIC) and not first.topic(TRANSACTIONS_TOPIC):
+            latest = await self._current_image()
+            await self._check_leaders(self._registrations)
+            if latest.topic(TRANSACTIONS_TOPIC) and not first.topic(TRANSACTIONS_TOPIC):
                 raise BackupError("the first transaction has just begun")
             logs = await self._collect()
         finally:
@@ -124,22 +125,34 @@ class ConsistentCut:
         return self._node.metadata.image
 
     async def _take_step(self, held: Kind | None, noted: tuple[Kind, ...], *, is_first: bool = False) -> MetadataImage:
-        """A partition that is created after its step is empty in the restore point."""
+        """Let the leaders hold and note the high watermarks of some kinds of topics, and return the metadata used.
+
+        A partition that is created after its step is empty in the restore point.
+        """
         image = await self._current_image()
         steps = {
-            node_id: CutStep(self._cut_id, [], [], is_first, not noted, self._may_be_partial)
+            node_id: CutStep(
+                self._cut_id,
+                hold=[],
+                note=[],
+                is_first=is_first,
+                awaits_markers=not noted,
+                may_be_partial=self._may_be_partial,
+            )
             for node_id in self._brokers
         }
         async for topic in in_slices(image.topics_by_id.values()):
             kind = _KINDS.get(role_of(topic.name), Kind.OTHER)
-            for number, registration in topic.partitions.items() if kind is held or kind in noted else ():
+            if kind is not held and kind not in noted:
+                continue
+            for number, registration in topic.partitions.items():
                 identity, step = TopicIdPartition(topic.topic_id, number), steps.get(registration.leader)
                 if step is None and self._may_be_partial:
                     self._skipped.add(identity)
                     continue
                 if step is None:
                     raise BackupError(f"{topic.name}-{number} has just changed its leader")
-                self._asked.setdefault(identity, registration)
+                self._registrations.setdefault(identity, registration)
                 (step.hold if kind is held else step.note).append((identity, registration.leader_epoch))
                 if kind in noted:
                     self._missing.add(identity)
@@ -153,7 +166,7 @@ class ConsistentCut:
         async for identity in in_slices(list(identities)):
             if (topic := image.topic(identity.topic_id)) is None:
                 self._missing.discard(identity)
-            elif topic.partitions[identity.partition].leader_epoch != self._asked[identity].leader_epoch:
+            elif topic.partitions[identity.partition].leader_epoch != self._registrations[identity].leader_epoch:
                 raise BackupError(f"{topic.name}-{identity.partition} has just changed its leader")
 
     async def _collect(self) -> dict[UUID, dict[int, RemoteLog]]:
@@ -169,5 +182,5 @@ class ConsistentCut:
                     else:
                         logs.setdefault(identity.topic_id, {})[identity.partition] = log
             await self._check_leaders(self._missing)
-            nodes = sorted({self._asked[identity].leader for identity in self._missing})
+            nodes = sorted({self._registrations[identity].leader for identity in self._missing})
         return logs

@@ -11,7 +11,7 @@ from ottla.kraft.metadata.remote_log import RemoteLog
 def expired_points(
     points: Sequence[RestorePoint], now_ms: int, retention_ms: int, interval_ms: int
 ) -> list[RestorePoint]:
-    """Return the restore points of one cluster that may be deleted. points: oldest first.
+    """Return those of a cluster's restore points, given oldest first, that may be deleted.
 
     A clock alone deletes none: as many as fit into the retention always stay, and so does the newest complete one.
     """

@@ -19,11 +19,11 @@ MIN_AGE_MS = 24 * 3_600_000
 class GarbageCollection:
     """One run. Create it between two cuts: later restore points need only what the metadata names then, or is newer."""
 
-    def __init__(self, node: StorageDependencies, catalog: Catalog, url: str, kept: list[RestorePoint]) -> None:
+    def __init__(self, node: StorageDependencies, catalog: Catalog, url: str, retained: list[RestorePoint]) -> None:
         self._node = node
         self._catalog = catalog
         self._url = url
-        self._kept = kept
+        self._retained = retained
         self._image = node.metadata.image
         self._used = UsedOffsets()
         self._searched: set[str] = set()
@@ -33,7 +33,7 @@ class GarbageCollection:
         """Return the number of deleted objects. Raises OttlaError, also if a kept restore point cannot be read."""
         node, stores = self._node, self._catalog.stores
         await self._mark(self._image)
-        for point in self._kept:
+        for point in self._retained:
             try:
                 await self._mark((await self._catalog.load(self._url, point)).image)
             except DamagedObjectError as error:
@@ -48,7 +48,7 @@ class GarbageCollection:
         await self._mark(node.metadata.image)
         # Ages are measured by the store's own clock.
         points = stores.listing(self._url, f"{RESTORE_POINTS}/{node.cluster_id}")
-        now_ms = max([stored.modified_ms async for stored in points if stored.key == self._kept[-1].key], default=0)
+        now_ms = max([stored.modified_ms async for stored in points if stored.key == self._retained[-1].key], default=0)
         deleted = 0
         async for stored in stores.listing(self._url, logs_folder(node.cluster_id)):
             is_needed = self._used.is_needed(stored.key) or stored.key.rsplit("/", 2)[0] in self._searched

@@ -34,7 +34,7 @@ _FAILED, _NOT_COLLECTED = "no restore point", "unused objects not deleted"
 
 
 class RestorePoints:
-    """Its schedule follows from the metadata, so a new controller continues it."""
+    """Writes restore points on a schedule that follows from the metadata, so that a new controller continues it."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class RestorePoints:
         self._catalog = catalog
         self._store_check = store_check
         self._peers = peers
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._collections = asyncio.Queue[GarbageCollection](1)
         self._failures: dict[str, str] = {}
         self._lines = RateLimitedLogger(log, LASTING_S)
@@ -76,7 +76,7 @@ class RestorePoints:
 
     def _is_due(self) -> bool:
         node, image = self._node, self._node.metadata.image
-        if not node.controller.active or not node.url or self._turn.locked():
+        if not node.controller.active or not node.url or self._lock.locked():
             return False
         last = image.last_restore_point
         age_ms = abs(node.clock.wall_ms() - last.time_ms)
@@ -97,7 +97,7 @@ class RestorePoints:
 
     async def _create(self) -> RestorePoint:
         node = self._node
-        async with self._turn:
+        async with self._lock:
             url = node.require_url()
             await self._store_check.check_nodes(url)
             # The metadata may have lost the last ones.
@@ -143,10 +143,10 @@ class RestorePoints:
 
     async def _expire(self, url: str, newest: RestorePoint, previous_ms: int) -> None:
         with suppress(OttlaError), self._reporting("old restore points not deleted"):
-            kept = await self._catalog.delete_expired(url)
+            retained = await self._catalog.delete_expired(url)
             is_due = newest.time_ms // COLLECTION_INTERVAL_MS != previous_ms // COLLECTION_INTERVAL_MS
-            if (is_due or _NOT_COLLECTED in self._failures) and kept[-1:] == [newest] and self._collections.empty():
-                self._collections.put_nowait(GarbageCollection(self._node, self._catalog, url, kept))
+            if (is_due or _NOT_COLLECTED in self._failures) and retained[-1:] == [newest] and self._collections.empty():
+                self._collections.put_nowait(GarbageCollection(self._node, self._catalog, url, retained))
 
     async def _collect_garbage(self) -> None:
         while collection := await self._collections.get():

@@ -149,13 +149,15 @@ async def _choose(
     if not incomplete or request.partial or (newest.key == begun_key and not request.topic):
         return newest, saved
     problem = f"the restore point of {_time(newest)} is partial; missing or older in it: {partition_names(incomplete)}"
-    for point in [point for point in points if not point.incomplete_partitions][-1:]:
+    point = next((point for point in reversed(points) if not point.incomplete_partitions), None)
+    if point is not None:
         complete = await _load(catalog, url, point)
-        if request.topic and _topic_id(complete, request.topic) != _topic_id(saved, request.topic):
-            break
-        if request.partial is None:
-            raise InvalidRequestError(f"{problem}. Add --partial for it, or --complete for the one of {_time(point)}")
-        return point, complete
+        if not request.topic or _topic_id(complete, request.topic) == _topic_id(saved, request.topic):
+            if request.partial is None:
+                raise InvalidRequestError(
+                    f"{problem}. Add --partial for it, or --complete for the one of {_time(point)}"
+                )
+            return point, complete
     raise InvalidRequestError(f"{problem}. There is no complete one before it: add --partial")
 
 

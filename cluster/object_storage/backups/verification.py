@@ -19,11 +19,13 @@ PROBLEMS_MAX = 100
 
 
 class VerifiedPart(NamedTuple):
-    """problems: the missing and damaged objects. position: for the next request, or None at the end."""
+    """The result of one request of a verification."""
 
     size_bytes: int
     problems: list[str]
+    """The missing and damaged objects."""
     position: tuple[int, int] | None
+    """Where the next request continues, or None at the end."""
 
 
 class Verifier:
@@ -33,19 +35,19 @@ class Verifier:
         self._catalog = catalog
         self._node = node
         self._commits = commits
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
         self._loaded: dict[tuple[str, RestorePoint], MetadataImage] = {}
         """The restore point of a verification that has not ended."""
 
     async def verify(self, url: str, key: str, position: tuple[int, int] = (0, 0)) -> VerifiedPart:
-        """Check the next part. position: a number of partitions, and an offset. Raises OttlaError."""
+        """Check the next part, from a partition's index and an offset on. Raises OttlaError."""
         point = RestorePoint.parse(key)
         if point is None or min(position) < 0:
             raise InvalidRequestError(
                 f"{key!r} at {position} is no part of a restore point: take a key from their list"
             )
         url = self._catalog.checked_url(url)
-        async with self._turn:
+        async with self._lock:
             image = self._loaded.get((url, point)) if any(position) else None
             self._loaded = {}
             image = image or (await self._catalog.load(url, point)).image

@@ -37,11 +37,12 @@ REASON_MAX = 300
 
 
 class ChunkPlace(NamedTuple):
-    """A chunk of a chain. offsets: those of the chunk that are wanted."""
+    """The location of a chunk in a chain."""
 
     chain: ObjectChain
     entry: ManifestEntry
     offsets: range
+    """Those of the chunk's offsets that are requested."""
 
     def loss(self, error: OttlaError) -> Loss:
         """Describe the loss of the whole chunk."""
@@ -52,7 +53,7 @@ class ChunkPlace(NamedTuple):
 class ChainStore:
     """Finds chunks through the manifests, of which it caches the recent ones. A new instance sees the store as it is.
 
-    only_at_url: a chain is not looked for in the cluster's present store if it names another one.
+    With `only_at_url`, a chain that names another store is not looked for in the cluster's present one.
     """
 
     def __init__(self, stores: Stores, *, only_at_url: bool = False) -> None:
@@ -63,7 +64,7 @@ class ChainStore:
     async def walk(
         self, chain: ObjectChain, is_wanted: Callable[[ManifestEntry], bool], *, reads_ahead: bool = False
     ) -> AsyncIterator[ChunkPlace]:
-        """Yield chunks in order. is_wanted: False skips a chunk, or everything that a higher entry covers."""
+        """Yield chunks in order. If `is_wanted` refuses an entry, all chunks that it covers are skipped."""
         stack, offsets = [chain.root], chain.offsets
 
         def is_needed(entry: ManifestEntry) -> bool:
@@ -86,14 +87,14 @@ class ChainStore:
     async def _places(self, log: RemoteLog, offsets: range) -> AsyncIterator[ChunkPlace]:
         """Yield adjacent places for all of these offsets that the log has, also where no object is left."""
         for chain in log.chains:
-            wanted = overlap(offsets, chain.offsets)
-            part, start = replace(chain, start_offset=wanted.start, end_offset=wanted.stop), wanted.start
+            requested = overlap(offsets, chain.offsets)
+            part, start = replace(chain, start_offset=requested.start, end_offset=requested.stop), requested.start
             async for _, entry, covered in self.walk(part, lambda _: True, reads_ahead=True):
                 if missing := range(start, covered.start):
                     yield ChunkPlace(chain, entry_without_object(missing), missing)
                 yield ChunkPlace(chain, entry, covered)
                 start = covered.stop
-            if missing := range(start, wanted.stop):
+            if missing := range(start, requested.stop):
                 yield ChunkPlace(chain, entry_without_object(missing), missing)
 
     async def windows(self, log: RemoteLog, offsets: range, max_bytes: int = 0) -> AsyncIterator[list[ChunkPlace]]:
@@ -176,7 +177,7 @@ class ChainStore:
         return await asyncio.gather(*(_result_or_error(self.read_chunk(place, with_manifests)) for place in window))
 
     async def read_chunk(self, place: ChunkPlace, with_manifest: bool = False) -> Chunk:
-        """Download a chunk, and check it. with_manifest: also check the manifest that is directly before it."""
+        """Download and check a chunk, and with `with_manifest` the manifest that is directly before it."""
         chain, entry, offsets = place
         if not chain.url:
             return Chunk.without_records(offsets)

@@ -97,7 +97,7 @@ def summary(name: str, entries: Sequence[ManifestEntry], level: int = TOP_LEVEL)
 def encode_object(
     previous: Sequence[ManifestEntry], chunks: Sequence[Chunk], leader_epoch: int
 ) -> tuple[list[ManifestEntry], list[Buffer]]:
-    """Return the manifest and the parts of a chain's next object. previous: from the last manifest."""
+    """Return the manifest and the parts of a chain's next object, given the entries of the last manifest."""
     entries, level = list(previous), 0
     while (count := sum(entry.level == level for entry in entries)) >= FAN_OUT:
         level += 1
@@ -110,7 +110,18 @@ def encode_object(
         size = len(batches) + len(parts[-1])
         entries.append(
             ManifestEntry(
-                "", base, end, byte, byte + len(batches), max_timestamp, append_ms, records_end, 0, position, size, crc
+                name="",
+                base_offset=base,
+                end_offset=end,
+                start_byte=byte,
+                end_byte=byte + len(batches),
+                max_timestamp=max_timestamp,
+                append_ms=append_ms,
+                records_end=records_end,
+                level=0,
+                position=position,
+                stored_bytes=size,
+                crc=crc,
             )
         )
         position, byte = position + size, byte + len(batches)

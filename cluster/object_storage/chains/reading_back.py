@@ -24,10 +24,10 @@ class ReadBack(NamedTuple):
 async def read_back(
     chains: ChainStore, log: RemoteLog, offsets: range, *, limit_s: float = inf, with_manifests: bool = True
 ) -> ReadBack:
-    """Read some offsets. chains: a new instance, because a cached manifest could hide damage.
+    """Read some offsets. `chains` must be new, because a cached manifest could hide damage. Raises OttlaError.
 
-    With `limit_s`, it ends early after that time or at an error, but always makes progress. with_manifests: an object
-    whose manifest is damaged counts as lost, even if its records can be read. Raises OttlaError.
+    With `limit_s`, it ends early after that time or at an error, but always makes progress. With `with_manifests`, an
+    object whose manifest is damaged counts as lost, even if its records can be read.
     """
     loop, losses, size_bytes, reached = asyncio.get_running_loop(), list[Loss](), 0, offsets.start
     deadline_s = loop.time() + limit_s

@@ -26,7 +26,10 @@ PAUSE_S = 0.05
 
 
 class RemoteLogCommits:
-    """On return, a change is in this node's metadata. After an error it may still take effect."""
+    """Commits changes of remote logs. On return, a change is in this node's metadata.
+
+    After an error it may still take effect.
+    """
 
     def __init__(self, controller: ControllerClient, errors: UnexpectedErrors) -> None:
         self._errors = errors

@@ -30,17 +30,16 @@ LOGS_PER_REPLY = 1000
 
 
 class PartitionCut(NamedTuple):
-    """The records of a partition that belong to a restore point.
-
-    remote: as it was when the start was noted. open_transactions: their first offsets by producer id.
-    """
+    """The records of a partition that belong to a restore point."""
 
     start_offset: int
     remote: RemoteLog
+    """The remote log as it was when the start was noted."""
     leader_epoch: int
     stable_offset: int
     end_offset: int
     open_transactions: dict[int, int]
+    """Their first offsets, by producer id."""
     log_bytes: int
 
 

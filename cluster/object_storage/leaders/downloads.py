@@ -21,7 +21,7 @@ DOWNLOADS_MAX = 8
 
 
 class Downloader:
-    """Continues at the end of the log, so that a new leader repeats nothing."""
+    """Downloads restored records. It continues at the end of the log, so that a new leader repeats nothing."""
 
     def __init__(self, node: StorageDependencies, chains: ChainStore, commits: RemoteLogCommits) -> None:
         self._node = node
@@ -67,8 +67,8 @@ async def _until_committed(partition: Partition, epoch: int) -> None:
 def _plain_batches(chunk: Chunk, start_offset: int, last_epoch: int) -> bytes:
     """Return the committed batches without their producers, whose ids may be in use in this cluster (redpanda#31659).
 
-    The last batch stays in any case, if only without records, so that the log ends where the chunk does.
-    last_epoch: for the batch that stands for lost records, which has none.
+    The last batch stays in any case, if only without records, so that the log ends where the chunk does. A batch that
+    stands for lost records has no leader epoch, and gets `last_epoch`.
     """
     aborted, batches = AbortedBatches(chunk.aborted), []
     for position, header in iter_headers(chunk.batches):

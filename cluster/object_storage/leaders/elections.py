@@ -40,7 +40,7 @@ log = get_logger("object_storage")
 
 
 class Elections:
-    """Its jobs raise OttlaError. A partition leads as soon as their commit is in the metadata."""
+    """Has the jobs of an elected replica, which leads once their commit is in the metadata. They raise OttlaError."""
 
     def __init__(self, node: StorageDependencies, stores: Stores, commits: RemoteLogCommits) -> None:
         self._node = node
@@ -154,15 +154,17 @@ class Elections:
         for used in remote.chains:
             if used.url and used.folder != spare.folder and _leader_epoch(spare.root) >= _leader_epoch(used.first):
                 offsets = overlap(overlap(used.offsets, spare.offsets), remote.offsets)
-                ours = await read_back(chains, remote, offsets, with_manifests=False)
-                theirs = await read_back(chains, RemoteLog(chains=(spare,)), offsets, with_manifests=False)
+                used_read = await read_back(chains, remote, offsets, with_manifests=False)
+                spare_read = await read_back(chains, RemoteLog(chains=(spare,)), offsets, with_manifests=False)
                 is_compacted = (
                     spare.start_offset <= remote.start_offset
-                    and not theirs.losses
-                    and theirs.size_bytes < ours.size_bytes
+                    and not spare_read.losses
+                    and spare_read.size_bytes < used_read.size_bytes
                 )
-                for wanted in [offsets] if is_compacted else (overlap(loss.offsets, offsets) for loss in ours.losses):
-                    for part in without(wanted, (loss.offsets for loss in theirs.losses)):
+                for replaceable in (
+                    [offsets] if is_compacted else (overlap(loss.offsets, offsets) for loss in used_read.losses)
+                ):
+                    for part in without(replaceable, (loss.offsets for loss in spare_read.losses)):
                         remote = remote.with_chain(replace(spare, start_offset=part.start, end_offset=part.stop))
         return remote
 

@@ -26,7 +26,7 @@ STEP_S = 2.0
 
 
 class Repairs:
-    """Its jobs raise OttlaError."""
+    """Has the jobs that check, scrub, repair and copy a partition's objects. They raise OttlaError."""
 
     def __init__(
         self, node: StorageDependencies, chains: ChainStore, commits: RemoteLogCommits, uploader: uploads.Uploader
@@ -47,10 +47,10 @@ class Repairs:
             is_local = state is LossState.REPAIRABLE
             for loss in (await read_back(chains, old, offsets, with_manifests=is_local)).losses:
                 losses += (
-                    Loss(part.start, part.stop, loss.reason, state if other is state else LossState.SUSPECTED)
-                    for part, other in _parts(partition, loss.offsets)
+                    Loss(part.start, part.stop, loss.reason, state if part_state is state else LossState.SUSPECTED)
+                    for part, part_state in _parts(partition, loss.offsets)
                     # A chunk may reach into offsets of the other kind. They need a check of their own.
-                    if other is state or without(part, (known.offsets for known in old.losses))
+                    if part_state is state or without(part, (known.offsets for known in old.losses))
                 )
         new = with_losses(old, losses)
         if new != old:
@@ -94,7 +94,9 @@ class Repairs:
         """Return offsets that are still in a restore's source or in the previous store. Local ones come first."""
         remote, local_start = partition.remote, partition.log.local_start_offset
         sources = [chain for chain in remote.chains if not self._node.owns(chain)]
-        for offsets in (*remote.also_local(local_start), *remote.only_remote(local_start)) if sources else ():
+        if not sources:
+            return None
+        for offsets in (*remote.also_local(local_start), *remote.only_remote(local_start)):
             for chain in sources:
                 for part in without(overlap(chain.offsets, offsets), (loss.offsets for loss in remote.losses)):
                     return chain, part
@@ -159,8 +161,8 @@ def _parts(partition: Partition, offsets: range) -> list[tuple[range, LossState]
     """Split lost offsets into those that the log has and the others."""
     local = [
         part
-        for other in partition.remote.also_local(partition.log.local_start_offset)
-        if (part := overlap(other, offsets))
+        for local_offsets in partition.remote.also_local(partition.log.local_start_offset)
+        if (part := overlap(local_offsets, offsets))
     ]
     return [
         *((part, LossState.REPAIRABLE) for part in local),

@@ -87,13 +87,13 @@ class Retention:
         local, now_ms, end_offset = partition.log, self._node.trusted_wall_ms(), partition.high_watermark
         remote = self._with_clock_lag(partition)
         return RetentionRules(
-            remote,
-            local.config,
-            now_ms,
-            local.local_start_offset,
-            local.expired_offset(replace(local.config, retention_bytes=-1), now_ms, end_offset),
-            local.expired_offset(replace(local.config, retention_ms=-1), now_ms, end_offset),
-            sum(segment.size for segment in local.segments if segment.base_offset >= remote.end_offset),
+            remote=remote,
+            config=local.config,
+            now_ms=now_ms,
+            local_start_offset=local.local_start_offset,
+            expired_by_time=local.expired_offset(replace(local.config, retention_bytes=-1), now_ms, end_offset),
+            expired_by_size=local.expired_offset(replace(local.config, retention_ms=-1), now_ms, end_offset),
+            later_bytes=sum(segment.size for segment in local.segments if segment.base_offset >= remote.end_offset),
         )
 
     def _note_clock_lag(self, lag: ClockLag) -> None:
@@ -141,7 +141,8 @@ class Retention:
     async def free_disk(self, partition: Partition, epoch: int, checked_offset: int) -> int:
         """Read the next objects back, and apply the local retention to the records of those that are intact.
 
-        checked_offset: the result of the previous call, or 0. Raises OttlaError, also unless all nodes see the store.
+        Returns the `checked_offset` for the next call; the first gets 0. Raises OttlaError, also unless all nodes see
+        the store.
         """
         remote, state = partition.remote, partition.leader_in(epoch)
         offsets = range(

@@ -10,19 +10,19 @@ from ottla.storage.log_config import LogConfig
 
 
 class RetentionRules(NamedTuple):
-    """The facts of one partition. now_ms: wall clock; 0 if it cannot be trusted.
-
-    local_start_offset: of its log. expired_by_time, expired_by_size: where that log would start if it had no remote
-    part. later_bytes: the size of its segments that begin after the uploaded end.
-    """
+    """Applies the retention to the state of one partition at one moment."""
 
     remote: RemoteLog
     config: LogConfig
     now_ms: int
+    """The wall clock, or 0 if it cannot be trusted."""
     local_start_offset: int
     expired_by_time: int
+    """Where retention.ms would let the local log start if it had no remote part."""
     expired_by_size: int
+    """The same for retention.bytes."""
     later_bytes: int
+    """The size of the local segments that begin after the uploaded end."""
 
     def start_offset(self) -> int:
         """Return an offset before which everything has expired, as far as that is known without the manifests."""

@@ -60,28 +60,32 @@ class Job(Enum):
 
 
 RUNNING_MAX = {Job.COPY: 4, Job.CHECK: 4, Job.SEARCH: 8, Job.SCRUB: 1}
-"""Of one node. The other jobs wait for their own slots."""
+"""How many of these jobs a node runs at a time. The other jobs wait for their own slots."""
 
 
 class _Pause(NamedTuple):
-    """reason: "" unless the job has failed."""
+    """The backoff of a job."""
 
     reason: str
+    """Why the job has failed, or empty if it has not."""
     pause_ms: int
     retry_ms: int
 
 
 class _Progress:
-    """Of one partition. uploaded_ms: when it last had nothing to upload. pauses: of jobs that are still due."""
+    """What the scheduler remembers about one partition."""
 
-    __slots__ = ("checked", "is_busy", "pauses", "retention_ms", "uploaded_ms")
+    __slots__ = ("checked", "is_busy", "pauses", "retention_check_ms", "uploaded_ms")
 
     def __init__(self, now_ms: int) -> None:
         self.is_busy = False
         self.checked = 0, 0
         """A leader epoch, and the offset up to which it has read back the records that are about to leave the disk."""
-        self.uploaded_ms = self.retention_ms = now_ms
+        self.uploaded_ms = now_ms
+        """When it last had nothing to upload."""
+        self.retention_check_ms = now_ms
         self.pauses: dict[Job, _Pause] = {}
+        """The backoffs of the jobs that are still due."""
 
 
 class LeaderScheduler:
@@ -223,7 +227,7 @@ class LeaderScheduler:
 
     def _retention_jobs(self, partition: Partition, progress: _Progress) -> list[Job]:
         now_ms, local, remote = self._node.clock.now_ms(), partition.log, partition.remote
-        if now_ms < progress.retention_ms or not partition.uses_object_store or self._cuts.is_pinned(partition):
+        if now_ms < progress.retention_check_ms or not partition.uses_object_store or self._cuts.is_pinned(partition):
             return []
         jobs = []
         if self._retention.freeable_offset(partition, remote.end_offset) > local.local_start_offset:
@@ -237,7 +241,7 @@ class LeaderScheduler:
         if expired > partition.uploaded_offset:
             jobs.append(Job.UPLOAD)
         if not jobs:
-            progress.retention_ms = now_ms + self._node.config.log_retention_check_interval_ms
+            progress.retention_check_ms = now_ms + self._node.config.log_retention_check_interval_ms
         return jobs
 
     def _is_upload_due(self, partition: Partition, progress: _Progress) -> bool:

@@ -58,7 +58,7 @@ class Uploader:
         self._tails = WeakKeyDictionary[Partition, _Tail]()
 
     async def upload(self, partition: Partition, epoch: int, end_offset: int) -> None:
-        """Upload and commit the next object. end_offset: at most the last stable offset."""
+        """Upload and commit the next object. `end_offset` must not exceed the last stable offset."""
         old, offsets = partition.remote, range(partition.uploaded_offset, end_offset)
         if not offsets:
             return
@@ -168,7 +168,7 @@ class Uploader:
         offsets: range,
         cut: PartitionCut | None = None,
     ) -> ObjectChain:
-        """Upload the first of these offsets. cut: given for a tail."""
+        """Upload one object with the first of these offsets. With `cut`, it belongs to the tail of a restore point."""
         async with self._slot(bytes_between(partition, offsets.start, offsets.stop)):
             chunks = await _read_object(partition, epoch, offsets, cut.open_transactions if cut else {})
             return await self.upload_chunks(partition, epoch, previous, chunks, TAIL if cut else "")

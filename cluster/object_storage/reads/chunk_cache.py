@@ -21,12 +21,13 @@ POLL_S = 0.005
 
 
 class CachedChunk:
-    """A chunk with the positions of its batches. read_ahead: the offsets at which the next chunks begin."""
+    """A chunk with the positions of its batches."""
 
     def __init__(self, chunk: Chunk, stored_bytes: int, read_ahead: list[int], now_ms: int) -> None:
         self.chunk = chunk
         self.size_bytes = stored_bytes + CHUNK_OVERHEAD_BYTES
         self.read_ahead = read_ahead
+        """The offsets at which the next chunks begin."""
         self.evictable_ms = now_ms + UNREAD_MS
         self._positions, self._end_offsets = array("q", [0]), array("q")
         for position, header in iter_headers(chunk.batches):
@@ -56,12 +57,12 @@ class ChunkCache:
         self._limit_bytes = limit_bytes
         self._by_use = OrderedDict[CachedChunk, TopicIdPartition]()
         self._by_partition: dict[TopicIdPartition, list[CachedChunk]] = {}
-        self._turn = asyncio.Lock()
+        self._lock = asyncio.Lock()
 
     @property
     def is_full(self) -> bool:
         """Whether a download waits for room."""
-        return self._turn.locked()
+        return self._lock.locked()
 
     def find(self, identity: TopicIdPartition, offset: int) -> CachedChunk | None:
         """Return the chunk that has an offset."""
@@ -75,7 +76,7 @@ class ChunkCache:
     async def reserve(self, stored_bytes: int) -> AsyncIterator[None]:
         """Wait for room, and keep it during a download. Call `add` in the step in which the block ends."""
         size_bytes = stored_bytes + CHUNK_OVERHEAD_BYTES
-        async with self._turn:
+        async with self._lock:
             while self.size_bytes and self.size_bytes + size_bytes > self._limit_bytes():
                 if not self._evict():
                     await asyncio.sleep(POLL_S)
