@@ -19,27 +19,28 @@ class NodeIdTakenError(OttlaError):
 
 
 class JoinQuorum(Struct, frozen=True, tag="join"):
-    """A request to join the quorum and receive the metadata log.
-
-    address: must be reachable by the leader. folder: the id of the node's metadata directory. votes: its settings list
-    it as a voter. is_new: its metadata log is empty. returns: it has already been a member since it was started.
-    """
+    """A request to join the quorum and receive the metadata log."""
 
     node_id: int
     address: str
+    """The leader must be able to reach it."""
     directory_id: bytes
+    """The id of the node's metadata directory."""
     # Set when a voter forwards the request to the leader; it is never forwarded twice.
     forwarded: bool = False
     votes: bool = False
+    """Whether its settings list it as a voter."""
     is_new: bool = False
+    """Whether its metadata log is empty."""
     returns: bool = False
+    """Whether it has already been a member since it was started."""
 
 
 def next_change(membership: Membership, join: JoinQuorum, *, silent: bool) -> MembershipChange | None:
-    """Return the next change for this node, or None when nothing is left to do.
+    """Return the next change for this node, or None when nothing is left to do. Raises NodeIdTakenError, VoterError.
 
-    silent: the leader receives nothing from the current member. A lost folder is replaced in three changes, never in
-    one: remove the node, add it without a vote, promote it (KIP-853). Raises NodeIdTakenError, VoterError.
+    `silent` says that the leader receives nothing from the current member. A lost folder is replaced in three changes,
+    never in one: remove the node, add it without a vote, promote it (KIP-853).
     """
     member = membership.find(join.node_id)
     if member is None:

@@ -25,7 +25,7 @@ log = get_logger("quorum")
 
 PAUSE_S = 0.05
 """The pause between two attempts while a cluster is being created."""
-LONGEST_PAUSE_S = 1.0
+MAX_PAUSE_S = 1.0
 SETTLING_S = 1.5
 """Nodes that start together find each other within this time, so nothing is logged before."""
 REPEAT_S = 30.0
@@ -34,16 +34,15 @@ PERMANENT_REFUSALS = (ErrorCode.DUPLICATE_BROKER_REGISTRATION, ErrorCode.VOTER_N
 
 
 class Identity(NamedTuple):
-    """The identity of this node and its settings.
-
-    listed: controller.quorum.voters. votes: whether this node should be a voter.
-    """
+    """The identity of this node and its settings."""
 
     node_id: int
     directory_id: bytes
     address: str
     listed: Mapping[int, str]
+    """The addresses in controller.quorum.voters, by node id."""
     votes: bool
+    """Whether this node should be a voter."""
 
 
 class ClusterJoiner:
@@ -53,7 +52,7 @@ class ClusterJoiner:
 
     def __init__(
         self,
-        me: Identity,
+        identity: Identity,
         driver: RaftDriver,
         links: RaftLinks,
         network: PeerNetwork,
@@ -62,8 +61,8 @@ class ClusterJoiner:
         controller: ControllerLocator,
         max_wait_ms: int,
     ) -> None:
-        """max_wait_ms: how long a member waits for an election before it asks other nodes why there is none."""
-        self._me = me
+        """A member waits `max_wait_ms` for an election before it asks other nodes why there is none."""
+        self._identity = identity
         self._driver = driver
         self._links = links
         self._network = network
@@ -73,7 +72,7 @@ class ClusterJoiner:
         self._max_wait_s = max_wait_ms / 1000
         self._members = Membership(())
         # Addresses at which nodes answered, where they differ from the quorum's log.
-        self._found_at: dict[int, str] = {}
+        self._discovered_addresses: dict[int, str] = {}
         # Addresses advertised by nodes that have opened a connection to this one.
         self._dialled_from: dict[int, str] = {}
         self._wake = asyncio.Event()
@@ -82,18 +81,18 @@ class ClusterJoiner:
         self._waits_since_s = 0.0
         self.enrolled = asyncio.Event()
         """Set once this node is a member, with a vote if it should have one."""
-        driver.on_membership.add(self._members_are)
+        driver.on_membership.add(self._on_membership)
 
     def introduction(self) -> NodeIntroduction:
         """Return this node's description of itself."""
         node = self._driver.node
         leader = node.leader_id
         return NodeIntroduction(
-            node_id=self._me.node_id,
-            directory_id=self._me.directory_id,
+            node_id=self._identity.node_id,
+            directory_id=self._identity.directory_id,
             cluster_id=self._incarnation.cluster_id,
             is_new=not node.last_index and leader is None,
-            voters=tuple(sorted(self._me.listed)),
+            voters=tuple(sorted(self._identity.listed)),
             leader_id=-1 if leader is None else leader,
             leader_address="" if leader is None else self._addresses().get(leader, ""),
             recoveries=node.membership.recoveries,
@@ -106,11 +105,11 @@ class ClusterJoiner:
             self._dialled_from[node_id] = address
             self._wake.set()
 
-    def _members_are(self, membership: Membership) -> None:
+    def _on_membership(self, membership: Membership) -> None:
         for member in membership.members:
             known = self._members.find(member.node_id)
             if known is None or known.address != member.address:
-                self._found_at.pop(member.node_id, None)
+                self._discovered_addresses.pop(member.node_id, None)
         self._members = membership
         self._connect()
 
@@ -119,8 +118,12 @@ class ClusterJoiner:
 
     def _addresses(self) -> dict[int, str]:
         """Return the addresses of the other members, or those in the settings while no members are known."""
-        known = {each.node_id: each.address for each in self._members.members}
-        return (known or dict(self._me.listed)) | self._found_at | {self._me.node_id: self._me.address}
+        known = {member.node_id: member.address for member in self._members.members}
+        return (
+            (known or dict(self._identity.listed))
+            | self._discovered_addresses
+            | {self._identity.node_id: self._identity.address}
+        )
 
     async def maintain_membership(self) -> None:
         """Make this node a member and keep it one, until cancelled."""
@@ -134,14 +137,14 @@ class ClusterJoiner:
                 led_s = loop.time()
                 self._controller.emptied = frozenset()
                 if self._enrolled and self._is_member():
-                    await self._pause(LONGEST_PAUSE_S)
+                    await self._pause(MAX_PAUSE_S)
                     continue
                 quickly = await self._join({leader: self._addresses().get(leader, "")})
             elif self._driver.node.last_index and loop.time() - led_s < self._max_wait_s:
                 quickly = True
             else:
                 quickly = await self._survey()
-            pause_s = PAUSE_S if quickly else min(pause_s * 1.3, LONGEST_PAUSE_S)
+            pause_s = PAUSE_S if quickly else min(pause_s * 1.3, MAX_PAUSE_S)
             await self._pause(pause_s)
 
     async def _pause(self, seconds: float) -> None:
@@ -162,71 +165,73 @@ class ClusterJoiner:
         for node_id, address in sorted(self._dialled_from.items()):
             if node_id not in self._links.broken:
                 continue
-            found = await request_introduction(self._network, Peer(node_id, address))
+            introduction = await request_introduction(self._network, Peer(node_id, address))
             if self._dialled_from.get(node_id) != address:
                 # The node has connected again meanwhile, with another address.
                 continue
-            if found is None:
+            if introduction is None:
                 # Retried after a pause: a call may be lost, or the address may be valid only on that node's own host.
                 continue
             del self._dialled_from[node_id]
             member = self._members.find(node_id)
-            if found.node_id == node_id and (member is None or member.directory_id == found.directory_id):
-                self._found_at[node_id] = address
+            if introduction.node_id == node_id and (member is None or member.directory_id == introduction.directory_id):
+                self._discovered_addresses[node_id] = address
                 self._connect()
 
     def _is_member(self) -> bool:
-        return self._driver.node.membership.find(self._me.node_id) is not None
+        return self._driver.node.membership.find(self._identity.node_id) is not None
 
     async def _survey(self) -> bool:
         """Ask the known nodes for their state and act on it. Returns whether to retry quickly."""
-        heard = await self._ask_around(self._me.listed.items())
+        introductions = await self._request_introductions(self._identity.listed.items())
         if self._driver.node.leader_id is not None:
             return True
         if self._driver.node.last_index:
-            self._controller.emptied = frozenset(node for node, each in heard.items() if each.is_new)
-            return await self._join({node: self._found_at.get(node, "") for node in heard})
-        match next_step(self.introduction(), heard, is_pinned=self._incarnation.is_pinned):
+            self._controller.emptied = frozenset(
+                node for node, introduction in introductions.items() if introduction.is_new
+            )
+            return await self._join({node: self._discovered_addresses.get(node, "") for node in introductions})
+        match next_step(self.introduction(), introductions, is_pinned=self._incarnation.is_pinned):
             case FormCluster():
-                log.info("forming a cluster", node=self._me.node_id, voters=sorted(self._me.listed))
-                self._driver.create_cluster(self._me.address)
+                log.info("forming a cluster", node=self._identity.node_id, voters=sorted(self._identity.listed))
+                self._driver.create_cluster(self._identity.address)
                 self._controller.waits_for = ""
                 return True
             case JoinCluster(through):
-                return await self._join({node: self._found_at.get(node, "") for node in through})
+                return await self._join({node: self._discovered_addresses.get(node, "") for node in through})
             case RetryJoin(reason):
                 self._log_reason(reason)
         return False
 
-    async def _ask_around(self, listed: Iterable[tuple[int, str]]) -> dict[int, NodeIntroduction]:
+    async def _request_introductions(self, listed: Iterable[tuple[int, str]]) -> dict[int, NodeIntroduction]:
         """Return the answers of the configured voters and the log's members, and record where they answered."""
-        known = {Peer(each.node_id, each.address) for each in self._members.members}
+        known = {Peer(member.node_id, member.address) for member in self._members.members}
         known |= {Peer(node_id, address) for node_id, address in listed}
-        heard: dict[int, NodeIntroduction] = {}
+        introductions: dict[int, NodeIntroduction] = {}
 
         async def ask(peer: Peer) -> None:
-            found = await request_introduction(self._network, peer)
-            if found is not None and found.node_id == peer.node_id:
-                heard[peer.node_id] = found
-                self._found_at[peer.node_id] = peer.address
+            answer = await request_introduction(self._network, peer)
+            if answer is not None and answer.node_id == peer.node_id:
+                introductions[peer.node_id] = answer
+                self._discovered_addresses[peer.node_id] = peer.address
 
         async with asyncio.TaskGroup() as tasks:
-            for peer in sorted(known, key=lambda each: (each.node_id, each.address)):
-                if peer.node_id != self._me.node_id:
+            for peer in sorted(known, key=lambda candidate: (candidate.node_id, candidate.address)):
+                if peer.node_id != self._identity.node_id:
                     tasks.create_task(ask(peer))
-        for each in heard.values():
-            if each.leader_id not in (-1, self._me.node_id) and each.leader_address:
-                self._found_at.setdefault(each.leader_id, each.leader_address)
+        for introduction in introductions.values():
+            if introduction.leader_id not in (-1, self._identity.node_id) and introduction.leader_address:
+                self._discovered_addresses.setdefault(introduction.leader_id, introduction.leader_address)
         self._connect()
-        return heard
+        return introductions
 
     async def _join(self, through: Mapping[int, str]) -> bool:
         """Ask the leader, through any reachable node, for the wanted membership. Returns whether to retry quickly."""
         request = JoinQuorum(
-            self._me.node_id,
-            self._me.address,
-            directory_id=self._me.directory_id,
-            votes=self._me.votes,
+            self._identity.node_id,
+            self._identity.address,
+            directory_id=self._identity.directory_id,
+            votes=self._identity.votes,
             is_new=not self._driver.node.last_index,
             returns=self._enrolled,
         )
@@ -237,18 +242,18 @@ class ClusterJoiner:
                 self._controller.waits_for = ""
                 self.enrolled.set()
             return True
-        return self._explained(refusal)
+        return self._handle_refusal(refusal)
 
-    def _explained(self, refusal: Refusal) -> bool:
+    def _handle_refusal(self, refusal: Refusal) -> bool:
         """Log a refusal that no retry can change. A node without a log also logs why there is no leader. Returns
         whether to retry quickly.
         """
-        unled = refusal.code == ErrorCode.NOT_CONTROLLER
-        if refusal.code in PERMANENT_REFUSALS or (unled and not self._driver.node.last_index):
+        has_no_leader = refusal.code == ErrorCode.NOT_CONTROLLER
+        if refusal.code in PERMANENT_REFUSALS or (has_no_leader and not self._driver.node.last_index):
             self._log_reason(refusal.message)
             return False
-        log.debug("not admitted yet", node=self._me.node_id, reason=refusal.message)
-        return not unled
+        log.debug("not admitted yet", node=self._identity.node_id, reason=refusal.message)
+        return not has_no_leader
 
     def _log_reason(self, reason: str) -> None:
         """Log the reason when it is new, and repeat it periodically."""
@@ -257,5 +262,5 @@ class ClusterJoiner:
             self._controller.waits_for, self._waits_since_s = reason, now_s
             self._logged_s = -REPEAT_S
         if now_s - self._waits_since_s > SETTLING_S and now_s - self._logged_s > REPEAT_S:
-            log.warning("waiting", node=self._me.node_id, reason=reason)
+            log.warning("waiting", node=self._identity.node_id, reason=reason)
             self._logged_s = now_s

@@ -18,10 +18,11 @@ VERSION = 1
 
 
 class DirectoryIdentity(NamedTuple):
-    """Identifies a data directory and its age. starts: includes the present start; 0 if it could not be stored."""
+    """Identifies a data directory and its age."""
 
     directory_id: UUID
     starts: int
+    """The number of starts including the present one, or 0 if it could not be stored."""
 
 
 async def count_start(disk: Disk) -> int:
@@ -40,13 +41,13 @@ async def count_start(disk: Disk) -> int:
     return starts
 
 
-async def read_or_draw(disk: Disk, rng: random.Random) -> UUID:
+async def read_or_create_id(disk: Disk, rng: random.Random) -> UUID:
     """Return the folder's id, generating it if necessary. Raises UnreadableFileError, OSError."""
-    found = checkpoint.read_known(disk, FILE, formats.IDENTITY_FILE)
-    if found is not None:
-        if len(found) != 16:
-            raise UnreadableFileError(f"{FILE} holds {len(found)} bytes, an id has 16")
-        return UUID(bytes=found)
-    drawn = UUID(int=rng.getrandbits(128), version=4)
-    await checkpoint.write(disk, FILE, drawn.bytes, VERSION)
-    return drawn
+    stored = checkpoint.read_known(disk, FILE, formats.IDENTITY_FILE)
+    if stored is not None:
+        if len(stored) != 16:
+            raise UnreadableFileError(f"{FILE} holds {len(stored)} bytes, an id has 16")
+        return UUID(bytes=stored)
+    directory_id = UUID(int=rng.getrandbits(128), version=4)
+    await checkpoint.write(disk, FILE, directory_id.bytes, VERSION)
+    return directory_id

@@ -20,10 +20,7 @@ REFUSED_S = 0.5
 
 
 class ForeignVoterCheck:
-    """Periodically checks configured voters that are not members.
-
-    listed: controller.quorum.voters.
-    """
+    """Periodically checks the nodes in controller.quorum.voters (`listed`) that are not members."""
 
     def __init__(
         self,
@@ -52,31 +49,31 @@ class ForeignVoterCheck:
             await asyncio.sleep(REFUSED_S)
             self._links.refused.clear()
             for peer in self._links.refusing:
-                await self._ask(peer)
+                await self._check_peer(peer)
             if loop.time() < due_s or self._driver.node.leader_id is None:
                 continue
             due_s = loop.time() + INTERVAL_S
             for node_id, address in self._listed.items():
                 if self._driver.node.membership.find(node_id) is None:
-                    await self._ask(Peer(node_id, address))
+                    await self._check_peer(Peer(node_id, address))
 
-    async def _ask(self, peer: Peer) -> None:
-        found = await request_introduction(self._network, peer)
-        if found is None or found.cluster_id in ("", self._incarnation.cluster_id):
+    async def _check_peer(self, peer: Peer) -> None:
+        answer = await request_introduction(self._network, peer)
+        if answer is None or answer.cluster_id in ("", self._incarnation.cluster_id):
             self.clusters.pop(peer.node_id, None)
-            own = self._driver.node.membership
-            if found is not None and own.members and found.recoveries > own.recoveries:
+            membership = self._driver.node.membership
+            if answer is not None and membership.members and answer.recoveries > membership.recoveries:
                 raise LeftBehindError(
-                    f"cluster {found.cluster_id} was recovered without this node, as node {found.node_id} says "
+                    f"cluster {answer.cluster_id} was recovered without this node, as node {answer.node_id} says "
                     f"(`ottla quorum recover`), and its metadata log is obsolete. Restart it: it joins with its "
                     f"partition logs"
                 )
-        elif self.clusters.get(peer.node_id) != found.cluster_id:
-            self.clusters[peer.node_id] = found.cluster_id
+        elif self.clusters.get(peer.node_id) != answer.cluster_id:
+            self.clusters[peer.node_id] = answer.cluster_id
             log.warning(
                 "a voter of controller.quorum.voters belongs to another cluster; both clusters stay separate",
                 node=peer.node_id,
                 address=peer.address,
-                its_cluster=found.cluster_id,
+                its_cluster=answer.cluster_id,
                 cluster=self._incarnation.cluster_id,
             )

@@ -14,20 +14,20 @@ from ottla.cluster.failover.controller_locator import in_words
 
 
 class NodeIntroduction(Struct, frozen=True):
-    """A node's description of itself, which it sends to any node, even of another cluster.
-
-    is_new: its metadata log is empty and it knows no leader. voters: the ids in its settings. leader_id: -1 when none
-    is known. recoveries: how often its cluster was recovered without a majority.
-    """
+    """A node's description of itself, which it sends to any node, even of another cluster."""
 
     node_id: int
     directory_id: bytes
     cluster_id: str
     is_new: bool
+    """Whether its metadata log is empty and it knows no leader."""
     voters: tuple[int, ...]
+    """The ids in its settings."""
     leader_id: int = -1
+    """-1 if it knows no leader."""
     leader_address: str = ""
     recoveries: int = 0
+    """How often its cluster was recovered without a majority."""
 
 
 class FormCluster(NamedTuple):
@@ -41,34 +41,36 @@ class JoinCluster(NamedTuple):
 
 
 class RetryJoin(NamedTuple):
-    """Keep asking. reason: what the node waits for, and what an operator can do."""
+    """Keep asking."""
 
     reason: str
+    """What the node waits for, and what an operator can do."""
 
 
 def next_step(
     own: NodeIntroduction, heard: Mapping[int, NodeIntroduction], *, is_pinned: bool = False
 ) -> FormCluster | JoinCluster | RetryJoin:
-    """Return the next step. heard: the answers of this round, by the id that was asked. is_pinned: the node has its
-    cluster id from its settings.
+    """Return the next step, given the answers of this round by the id that was asked.
+
+    `is_pinned` says that the node has its cluster id from its settings.
     """
-    answers = {node: each for node, each in heard.items() if each.node_id == node != own.node_id}
-    members = {node: each for node, each in answers.items() if not each.is_new}
+    answers = {node: answer for node, answer in heard.items() if answer.node_id == node != own.node_id}
+    members = {node: answer for node, answer in answers.items() if not answer.is_new}
     if own.cluster_id:
         # A member without an id may be forming another cluster.
-        members = {node: each for node, each in members.items() if each.cluster_id == own.cluster_id}
-    clusters = {each.cluster_id for each in members.values() if each.cluster_id}
+        members = {node: answer for node, answer in members.items() if answer.cluster_id == own.cluster_id}
+    clusters = {answer.cluster_id for answer in members.values() if answer.cluster_id}
     if len(clusters) > 1:
         return RetryJoin(_describe_conflict(members))
     if members:
-        newest = max(each.recoveries for each in members.values())
-        return JoinCluster(tuple(sorted(node for node, each in members.items() if each.recoveries == newest)))
+        newest = max(answer.recoveries for answer in members.values())
+        return JoinCluster(tuple(sorted(node for node, answer in members.items() if answer.recoveries == newest)))
     if own.cluster_id:
-        return RetryJoin(_none_of_ours(own, answers, is_pinned=is_pinned))
-    return _found_or_wait(own, answers)
+        return RetryJoin(_describe_unreachable_cluster(own, answers, is_pinned=is_pinned))
+    return _form_or_wait(own, answers)
 
 
-def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> FormCluster | RetryJoin:
+def _form_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction]) -> FormCluster | RetryJoin:
     others = [node for node in sorted(own.voters) if node != own.node_id]
     missing = [node for node in others if node not in answers]
     if missing:
@@ -96,15 +98,17 @@ def _found_or_wait(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction
 
 
 def _describe_conflict(members: Mapping[int, NodeIntroduction]) -> str:
-    found = ", ".join(f"node {node} to {each.cluster_id}" for node, each in members.items() if each.cluster_id)
+    clusters = ", ".join(f"node {node} to {member.cluster_id}" for node, member in members.items() if member.cluster_id)
     return (
-        f"the voters of controller.quorum.voters belong to different clusters ({found}): keep only those of the "
+        f"the voters of controller.quorum.voters belong to different clusters ({clusters}): keep only those of the "
         f"cluster that this node is to join"
     )
 
 
-def _none_of_ours(own: NodeIntroduction, answers: Mapping[int, NodeIntroduction], *, is_pinned: bool) -> str:
-    others = sorted({each.cluster_id for each in answers.values()} - {"", own.cluster_id})
+def _describe_unreachable_cluster(
+    own: NodeIntroduction, answers: Mapping[int, NodeIntroduction], *, is_pinned: bool
+) -> str:
+    others = sorted({answer.cluster_id for answer in answers.values()} - {"", own.cluster_id})
     there = f"; those that answer belong to {', '.join(others)}" if others else ""
     if is_pinned:
         return (

@@ -24,9 +24,9 @@ log = get_logger("quorum")
 TIMEOUT_S = 10.0
 JOIN_TIMEOUT_S = 1.0
 CATCH_UP_TIMEOUT_S = 30.0
-CHECK_AGAIN_S = 0.05
+POLL_S = 0.05
 # Remove, add again, promote, and the check that nothing is left.
-STEPS_OF_A_JOIN = 4
+JOIN_STEPS_MAX = 4
 # A member that has sent nothing for this long, several heartbeats, counts as dead.
 SILENT_MS = 1500
 
@@ -46,12 +46,10 @@ class QuorumMember(Struct, frozen=True):
 
 
 class QuorumDescription(Struct, frozen=True):
-    """The metadata quorum, as a node sees it.
-
-    leader_id: -1 if none is known. node_id: the node that describes it.
-    """
+    """The metadata quorum, as a node sees it."""
 
     leader_id: int
+    """-1 if none is known."""
     term: int
     commit_index: int
     applied_index: int
@@ -60,6 +58,7 @@ class QuorumDescription(Struct, frozen=True):
     snapshot_index: int
     replicas: tuple[QuorumMember, ...]
     node_id: int
+    """The node that describes it."""
 
 
 class _Describe(Struct, frozen=True, tag="describe"):
@@ -154,7 +153,7 @@ class QuorumService:
         for node_id, address in through.items():
             try:
                 if node_id == self._node_id:
-                    await self._carry_out(request)
+                    await self._execute(request)
                 else:
                     await self._leaders.call(Peer(node_id, address), request, JOIN_TIMEOUT_S)
                 return None
@@ -168,9 +167,9 @@ class QuorumService:
         if isinstance(request, JoinQuorum) and not request.forwarded:
             leader = await self._controller.find(request)
             return await self._leaders.call(leader, msgspec.structs.replace(request, forwarded=True), JOIN_TIMEOUT_S)
-        return await self._carry_out(request)
+        return await self._execute(request)
 
-    async def _carry_out(self, request: _Request) -> _QuorumReply:
+    async def _execute(self, request: _Request) -> _QuorumReply:
         status = self._driver.status()
         if status.leader_id != self._node_id:
             raise NotControllerError(f"node {self._node_id} does not lead the metadata quorum")
@@ -178,10 +177,10 @@ class QuorumService:
             case _Describe():
                 return _QuorumReply(description=self._description())
             case _Add(node_id):
-                self._member(status, node_id)
+                self._require_member(status, node_id)
                 await self._driver.propose_membership(MembershipChange(ChangeKind.PROMOTE, node_id))
             case _Remove(node_id):
-                self._member(status, node_id)
+                self._require_member(status, node_id)
                 await self._require_majority_without(node_id)
                 await self._driver.propose_membership(MembershipChange(ChangeKind.REMOVE, node_id))
             case JoinQuorum():
@@ -192,12 +191,12 @@ class QuorumService:
 
     async def _admit(self, request: JoinQuorum) -> None:
         """Carry out the necessary membership changes one by one. Raises their errors, mostly MembershipBusyError."""
-        for _ in range(STEPS_OF_A_JOIN):
+        for _ in range(JOIN_STEPS_MAX):
             status = self._driver.status()
             membership = Membership(status.members, status.kept_out)
             member = membership.find(request.node_id)
             if member is None or member.address != request.address:
-                request = await self._checked(member, request)
+                request = await self._with_reachable_address(member, request)
             change = next_change(membership, request, silent=self._is_silent(status, request.node_id))
             if change is None:
                 return
@@ -206,14 +205,17 @@ class QuorumService:
             await self._driver.propose_membership(change)
             log.info("member", change=change.kind.value, node=change.node_id, at=change.address)
 
-    async def _checked(self, member: Member | None, request: JoinQuorum) -> JoinQuorum:
+    async def _with_reachable_address(self, member: Member | None, request: JoinQuorum) -> JoinQuorum:
         """Check that the leader can reach the node at its address, which may be valid only on the node's own host.
 
         Raises InvalidRequestError if a new node cannot be reached.
         """
         peer = Peer(request.node_id, request.address)
-        found = await request_introduction(self._network, peer)
-        if found is not None and (found.node_id, found.directory_id) == (peer.node_id, request.directory_id):
+        introduction = await request_introduction(self._network, peer)
+        if introduction is not None and (introduction.node_id, introduction.directory_id) == (
+            peer.node_id,
+            request.directory_id,
+        ):
             return request
         if member is not None:
             return msgspec.structs.replace(request, address=member.address)
@@ -223,16 +225,16 @@ class QuorumService:
         )
 
     def _is_silent(self, status: RaftStatus, node_id: int) -> bool:
-        heard_ms = {each.node_id: each.last_contact_ms for each in status.followers}
+        heard_ms = {follower.node_id: follower.last_contact_ms for follower in status.followers}
         return node_id in heard_ms and self._now_ms() - heard_ms[node_id] > SILENT_MS
 
     async def _transfer(self, status: RaftStatus, node_id: int) -> _QuorumReply:
-        voters = [each.node_id for each in status.members if each.voter]
+        voters = [member.node_id for member in status.members if member.voter]
         if node_id == -1:
-            ahead = [each for each in status.followers if each.node_id in voters]
+            ahead = [follower for follower in status.followers if follower.node_id in voters]
             if not ahead:
                 raise VoterError("there is no other voter to transfer leadership to")
-            node_id = max(ahead, key=lambda each: each.match_index).node_id
+            node_id = max(ahead, key=lambda follower: follower.match_index).node_id
         elif node_id not in voters:
             raise VoterError(f"node {node_id} is not a voter; the voters are {voters}")
         if node_id == self._node_id:
@@ -240,8 +242,8 @@ class QuorumService:
         await self._driver.transfer_leadership(node_id)
         return _QuorumReply(leader_id=node_id)
 
-    def _member(self, status: RaftStatus, node_id: int) -> None:
-        members = sorted(each.node_id for each in status.members)
+    def _require_member(self, status: RaftStatus, node_id: int) -> None:
+        members = sorted(member.node_id for member in status.members)
         if node_id not in members:
             raise VoterError(
                 f"node {node_id} is not a member of the metadata quorum, {', '.join(map(str, members))} are; a node "
@@ -257,30 +259,30 @@ class QuorumService:
         asked_ms = self._now_ms()
         while True:
             status = self._driver.status()
-            left = [each.node_id for each in status.members if each.voter]
-            if node_id not in left or left == [node_id]:
+            voters = [member.node_id for member in status.members if member.voter]
+            if node_id not in voters or voters == [node_id]:
                 return
-            left.remove(node_id)
-            heard_ms = {each.node_id: each.last_contact_ms for each in status.followers}
-            alive = [each for each in left if each == self._node_id or heard_ms.get(each, 0) > asked_ms]
-            if len(alive) > len(left) // 2:
+            voters.remove(node_id)
+            heard_ms = {follower.node_id: follower.last_contact_ms for follower in status.followers}
+            alive = [voter for voter in voters if voter == self._node_id or heard_ms.get(voter, 0) > asked_ms]
+            if len(alive) > len(voters) // 2:
                 return
             if self._now_ms() - asked_ms > SILENT_MS:
                 raise InvalidRequestError(
-                    f"without node {node_id} the voters are {_ids(left)}, and of these only {_ids(alive) or 'none'} "
+                    f"without node {node_id} the voters are {_ids(voters)}, and of these only {_ids(alive) or 'none'} "
                     f"can be reached: there would be no majority; start the others or add voters first"
                 )
-            await asyncio.sleep(CHECK_AGAIN_S)
+            await asyncio.sleep(POLL_S)
 
     def _description(self) -> QuorumDescription:
         status = self._driver.status()
-        followers = {each.node_id: each for each in status.followers}
+        followers = {follower.node_id: follower for follower in status.followers}
         members = []
         for member in status.members:
-            found = followers.get(member.node_id)
+            follower = followers.get(member.node_id)
             own = member.node_id == self._node_id
-            match = status.last_index if own else found.match_index if found else -1
-            contact = 0 if own else self._now_ms() - found.last_contact_ms if found else -1
+            match = status.last_index if own else follower.match_index if follower else -1
+            contact = 0 if own else self._now_ms() - follower.last_contact_ms if follower else -1
             lag = status.last_index - match if match >= 0 else -1
             members.append(QuorumMember(member.node_id, match, lag, contact, member.voter, member.address))
         return QuorumDescription(

@@ -156,7 +156,7 @@ class Broker:
         directory = await LogDirectory.open(
             disk, node_id=config.node_id, cluster_id=config.cluster_id or None, is_translated=bool(config.translation)
         )
-        data_directory_id = await directory_id.read_or_draw(disk, environment.rng)
+        data_directory_id = await directory_id.read_or_create_id(disk, environment.rng)
         identity = directory_id.DirectoryIdentity(data_directory_id, await directory_id.count_start(disk))
         wall_ms = environment.wall_clock.shown_ms()
         await directory.load(lambda _: LogConfig(), now_ms=wall_ms)
