@@ -9,11 +9,12 @@ T = TypeVar("T")
 
 
 class BusyTimer(Generic[T]):
-    """Runs a coroutine when it is awaited. busy_s: the time of its steps, without its waits and without other tasks."""
+    """Runs a coroutine when it is awaited."""
 
     def __init__(self, work: Coroutine[Any, Any, T]) -> None:
         self._work = work
         self.busy_s = 0.0
+        """The time of its steps, without its waits and without other tasks."""
 
     def __await__(self) -> Generator[Any, Any, T]:
         thrown: BaseException | None = None

@@ -7,9 +7,9 @@ from heapq import heappop, heappush
 from typing import Protocol
 
 TICK_S = 0.01
-AT_A_TICK = 64
+TIMEOUTS_PER_TICK = 64
 """Number of waits that end in one tick; the rest end later. This leaves most of the loop's time to other work."""
-CLOCK_S = 0.001
+TIMER_SLACK_S = 0.001
 """Event loop timers may fire this much too early."""
 
 
@@ -26,9 +26,8 @@ Due = dict[TimedWait, None]
 class CoarseTimers:
     """Ends waits at shared ticks, ten milliseconds apart: never too early, and a little late."""
 
-    def __init__(self, at_a_tick: int = AT_A_TICK) -> None:
-        """at_a_tick: how many waits end in one tick."""
-        self._at_a_tick = at_a_tick
+    def __init__(self, per_tick: int = TIMEOUTS_PER_TICK) -> None:
+        self._per_tick = per_tick
         self._due: dict[int, Due] = {}
         self._ticks: list[int] = []
         self._timer: asyncio.TimerHandle | None = None
@@ -48,19 +47,19 @@ class CoarseTimers:
     def _wake_up_at(self, tick: int) -> None:
         if self._timer is not None:
             self._timer.cancel()
-        self._timer = asyncio.get_running_loop().call_at(tick * TICK_S, self._end_some)
+        self._timer = asyncio.get_running_loop().call_at(tick * TICK_S, self._on_tick)
 
-    def _end_some(self) -> None:
-        tick = int((asyncio.get_running_loop().time() + CLOCK_S) / TICK_S)
+    def _on_tick(self) -> None:
+        tick = int((asyncio.get_running_loop().time() + TIMER_SLACK_S) / TICK_S)
         self._timer = None
         try:
-            self._end_those_due_at(tick)
+            self._expire_due(tick)
         finally:
             if self._ticks:
                 self._wake_up_at(max(self._ticks[0], tick + 1))
 
-    def _end_those_due_at(self, tick: int) -> None:
-        left = self._at_a_tick
+    def _expire_due(self, tick: int) -> None:
+        left = self._per_tick
         while self._ticks and self._ticks[0] <= tick:
             due = self._due[self._ticks[0]]
             while due and left:

@@ -16,13 +16,13 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, Protocol
 
-OFTEN_S = 0.25
-QUIET_S = 1.0
+INTERVAL_S = 0.25
+IDLE_INTERVAL_S = 1.0
 """Interval while so few objects are created that Python itself has not collected anything in the meantime."""
-LONG_S = 0.0007
+LONG_PAUSE_S = 0.0007
 UNFREEZE_S = 3600.0
 """Longest time between two collections of all objects, including the frozen ones."""
-FORGIVE_OBJECTS = 1_000_000
+UNFREEZE_OBJECTS = 1_000_000
 """This many additional objects, half of them frozen, cause an earlier full collection: some 200 MB of garbage."""
 FULL = 2
 
@@ -62,7 +62,7 @@ class CollectionPauses:
         if phase == "start":
             self._began_s = now_s
             return
-        took_long = now_s - self._began_s > LONG_S
+        took_long = now_s - self._began_s > LONG_PAUSE_S
         if self._frozen_s is not None and self._must_unfreeze(self._frozen_s, now_s):
             self._frozen_s = None
             self._collector.unfreeze()
@@ -77,11 +77,11 @@ class CollectionPauses:
             return True
         blocks = self._allocated_blocks()
         self._fewest_blocks = min(self._fewest_blocks, blocks)
-        if blocks - self._fewest_blocks <= FORGIVE_OBJECTS:
+        if blocks - self._fewest_blocks <= UNFREEZE_OBJECTS:
             return False
         # The new blocks may be strings and numbers. Counting takes a tenth of a second.
         self._fewest_blocks = blocks
-        return self._collector.get_freeze_count() > self._first_frozen + FORGIVE_OBJECTS // 2
+        return self._collector.get_freeze_count() > self._first_frozen + UNFREEZE_OBJECTS // 2
 
 
 def keep_pauses_short() -> None:
@@ -96,6 +96,6 @@ async def collect_often() -> None:
     """Collect garbage at short intervals until cancelled."""
     quiet = False
     while True:
-        await asyncio.sleep(QUIET_S if quiet else OFTEN_S)
+        await asyncio.sleep(IDLE_INTERVAL_S if quiet else INTERVAL_S)
         quiet = not any(gc.get_count()[1:])
         gc.collect()

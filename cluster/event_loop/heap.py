@@ -32,8 +32,8 @@ def return_long_blocks() -> bool:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt is None:
         return False
-    wanted = ((MMAP_THRESHOLD, OWN_PAGES_BYTES), (TRIM_THRESHOLD, KEPT_BYTES), (TOP_PAD, PAD_BYTES), (ARENA_MAX, 1))
-    return all(mallopt(parameter, value) == 1 for parameter, value in wanted)
+    settings = ((MMAP_THRESHOLD, OWN_PAGES_BYTES), (TRIM_THRESHOLD, KEPT_BYTES), (TOP_PAD, PAD_BYTES), (ARENA_MAX, 1))
+    return all(mallopt(parameter, value) == 1 for parameter, value in settings)
 
 
 async def return_free_pages() -> None:

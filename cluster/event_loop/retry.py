@@ -27,8 +27,9 @@ async def retry_with_backoff(
 ) -> ResultT:
     """Call `attempt` until it succeeds, and return its result.
 
-    attempt: gets the seconds that it may take, at most `attempt_s`, and must enforce that limit itself.
-    retry_on: the codes of the errors to retry; None: all that are retriable. A TimeoutError is always retried.
+    `attempt` gets the seconds that it may take, at most `attempt_s`, and must enforce that limit itself. A TimeoutError
+    is retried, and so are the errors with a code in `retry_on`, or without it all retriable ones.
+
     Raises any other error at once, and RetryTimeoutError after `timeout_s`.
     """
     loop = asyncio.get_running_loop()

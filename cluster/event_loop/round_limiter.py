@@ -4,9 +4,9 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-A_ROUND = 8
+CALLBACKS_PER_ROUND = 8
 """One answer takes about 0.3 ms, so other work waits three milliseconds at most."""
-A_CROWD = 100
+BACKLOG_THRESHOLD = 100
 """When this many callbacks wait, a pause follows each round, twice as long as the round took."""
 
 
@@ -15,12 +15,12 @@ class RoundLimiter:
 
     def __init__(self) -> None:
         self._waiting: deque[Callable[[], None]] = deque()
-        self._left = A_ROUND
+        self._left = CALLBACKS_PER_ROUND
         self._began_s = 0.0
 
     def call(self, begin: Callable[[], None]) -> None:
         """Call `begin` as soon as a slot is free, possibly at once."""
-        if self._left == A_ROUND:
+        if self._left == CALLBACKS_PER_ROUND:
             self._begin_round(self._done)
         if self._left:
             self._left -= 1
@@ -41,7 +41,7 @@ class RoundLimiter:
 
     def _done(self) -> None:
         """End a round: its callbacks have run as far as they can without waiting."""
-        if len(self._waiting) < A_CROWD:
+        if len(self._waiting) < BACKLOG_THRESHOLD:
             self._next_round()
         else:
             # uvloop's clock does not advance within an iteration, so the next one measures how long this one took.
@@ -52,9 +52,9 @@ class RoundLimiter:
         loop.call_later(2 * (loop.time() - self._began_s), self._next_round)
 
     def _next_round(self) -> None:
-        self._left = A_ROUND
+        self._left = CALLBACKS_PER_ROUND
         while self._waiting and self._left:
             self._left -= 1
             self._waiting.popleft()()
-        if self._left < A_ROUND:
+        if self._left < CALLBACKS_PER_ROUND:
             self._begin_round(self._done)

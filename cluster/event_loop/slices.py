@@ -11,11 +11,8 @@ SLICE = 100
 
 
 async def in_slices(items: Iterable[T], size: int = SLICE) -> AsyncIterator[T]:
-    """Yield the items, with regular yields to the event loop. The items must not change during the iteration.
-
-    size: the number of items between two yields.
-    """
-    for number, each in enumerate(items, 1):
-        yield each
+    """Yield the items, and let the event loop run after every `size` of them. They must not change meanwhile."""
+    for number, item in enumerate(items, 1):
+        yield item
         if number % size == 0:
             await asyncio.sleep(0)

@@ -9,9 +9,9 @@ from ottla.common.interleaving import INTERLEAVING
 from ottla.storage.work_steps import yield_to_loop
 
 HELD_S = 0.005
-A_PIECE = 1000
+FREED_PER_STEP = 1000
 """Number of items that are freed at once."""
-A_RUN = 10_000
+SORTED_PER_STEP = 10_000
 """Number of names that are sorted at once."""
 
 T = TypeVar("T")
@@ -24,7 +24,7 @@ class YieldBudget:
     """
 
     def __init__(self, share: float = 1.0) -> None:
-        """share: fraction of the usual budget. Use less for work that no client waits for."""
+        """`share` is a fraction of the usual budget. Use less for work that no client waits for."""
         self._share = share
         self._interleaving = INTERLEAVING.get()
         self._since_s = real_time.perf_counter()
@@ -38,42 +38,41 @@ class YieldBudget:
             self._since_s = real_time.perf_counter()
 
 
-async def collect_in_pieces(things: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:
-    """Collect the items of a generator in pieces. Its source must not change before this returns. yield_budget: as for
-    `map_in_pieces`.
+async def collect_in_pieces(items: Iterable[T], yield_budget: YieldBudget | None = None) -> tuple[T, ...]:
+    """Collect the items of a generator in pieces. Its source must not change before this returns.
+
+    If the items are only a part of a response, pass the budget of the whole response.
     """
     yield_budget = yield_budget or YieldBudget()
-    made = []
-    for thing in things:
-        made.append(thing)
+    collected = []
+    for item in items:
+        collected.append(item)
         await yield_budget.pause()
-    return tuple(made)
+    return tuple(collected)
 
 
-async def sort_in_pieces(things: Iterable[str]) -> Iterator[str]:
+async def sort_in_pieces(items: Iterable[str]) -> Iterator[str]:
     """Sort the items in pieces: sorted runs are merged lazily, since the caller may not need all items."""
-    unsorted = list(things)
+    unsorted = list(items)
     yield_budget = YieldBudget()
     runs = []
-    for first in range(0, len(unsorted), A_RUN):
-        runs.append(sorted(unsorted[first : first + A_RUN]))
+    for first in range(0, len(unsorted), SORTED_PER_STEP):
+        runs.append(sorted(unsorted[first : first + SORTED_PER_STEP]))
         await yield_budget.pause()
     return merge(*runs)
 
 
 async def map_in_pieces(
-    things: Iterable[T], made_of: Callable[[T], U], yield_budget: YieldBudget | None = None
+    items: Iterable[T], function: Callable[[T], U], yield_budget: YieldBudget | None = None
 ) -> list[U]:
-    """Apply a function to each item, in pieces. The items must not change before this returns. yield_budget: that of
-    the whole answer, if the items are only a part of it.
-    """
-    return list(await collect_in_pieces(map(made_of, things), yield_budget))
+    """Apply a function to each item, under the conditions of `collect_in_pieces`."""
+    return list(await collect_in_pieces(map(function, items), yield_budget))
 
 
 async def clear_in_pieces(*lists: list[Any]) -> None:
     """Empty long lists that are no longer needed, in pieces: freeing 100,000 items takes a tenth of a second."""
     yield_budget = YieldBudget()
-    for things in lists:
-        while things:
-            del things[-A_PIECE:]
+    for items in lists:
+        while items:
+            del items[-FREED_PER_STEP:]
             await yield_budget.pause()

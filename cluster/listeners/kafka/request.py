@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple, Protocol, TypeVar
 
-from ottla.cluster.event_loop.yield_budget import A_PIECE, clear_in_pieces
+from ottla.cluster.event_loop.yield_budget import FREED_PER_STEP, clear_in_pieces
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.failed_batches import NO_CONNECTION
@@ -111,7 +111,7 @@ def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
         value = getattr(message, name)
         if not isinstance(value, tuple):
             continue
-        if len(value) > A_PIECE:
+        if len(value) > FREED_PER_STEP:
             yield list(value)
         else:
             for each in value:

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from ottla.cluster.event_loop.coarse_timers import AT_A_TICK, TICK_S, CoarseTimers
+from ottla.cluster.event_loop.coarse_timers import TICK_S, TIMEOUTS_PER_TICK, CoarseTimers
 from ottla.lab.loop import simulate
 
 pytestmark = pytest.mark.virtual_time
@@ -40,11 +40,11 @@ async def test_timers_that_are_due_together_fire_in_batches() -> None:
 
     ended: list[tuple[float, Sleeper]] = []
     timetable = CoarseTimers()
-    for _ in range(10 * AT_A_TICK + 1):
+    for _ in range(10 * TIMEOUTS_PER_TICK + 1):
         timetable.add(Sleeper(ended), asyncio.get_running_loop().time(), 0.5)
     await asyncio.sleep(1)
     at_once = Counter(when for when, _ in ended)
-    assert sorted(at_once.values()) == [1, *[AT_A_TICK] * 10]
+    assert sorted(at_once.values()) == [1, *[TIMEOUTS_PER_TICK] * 10]
 
 
 async def test_a_removed_timer_does_not_fire() -> None:

@@ -5,7 +5,14 @@ from contextlib import suppress
 
 import pytest
 
-from ottla.cluster.event_loop.garbage import FORGIVE_OBJECTS, FULL, LONG_S, UNFREEZE_S, CollectionPauses, collect_often
+from ottla.cluster.event_loop.garbage import (
+    FULL,
+    LONG_PAUSE_S,
+    UNFREEZE_OBJECTS,
+    UNFREEZE_S,
+    CollectionPauses,
+    collect_often,
+)
 from ottla.lab.loop import simulate
 
 
@@ -39,7 +46,7 @@ class Process:
 
 def test_a_slow_collection_freezes_the_surviving_objects() -> None:
     process = Process()
-    process.collect(LONG_S / 2)
+    process.collect(LONG_PAUSE_S / 2)
     process.collect(0.1, generation=1)
     assert process.did == []
     process.collect(0.1)
@@ -61,7 +68,7 @@ def test_many_frozen_objects_cause_an_earlier_full_scan() -> None:
     """Callers that disconnected during 100,000 calls used to leave 50 MB of garbage for an hour."""
     process = Process()
     process.collect(0.1)
-    process.new = FORGIVE_OBJECTS
+    process.new = UNFREEZE_OBJECTS
     process.collect(0.1)
     process.new = 1
     process.collect(0.1)
@@ -74,7 +81,7 @@ def test_freed_objects_do_not_count_as_frozen() -> None:
     process = Process()
     process.collect(0.1)
     for _ in range(5):
-        process.new = FORGIVE_OBJECTS // 2 + 1
+        process.new = UNFREEZE_OBJECTS // 2 + 1
         process.collect(0.1)
         process.frozen = 80_000
     assert set(process.did) == {"freeze"}

@@ -5,7 +5,7 @@ from collections import Counter
 
 import pytest
 
-from ottla.cluster.event_loop.round_limiter import A_ROUND, RoundLimiter
+from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND, RoundLimiter
 from ottla.lab.loop import simulate
 
 
@@ -27,7 +27,7 @@ def test_few_tasks_start_per_round_in_arrival_order() -> None:
 
     began = simulate(run())
     assert [number for _, number in began] == list(range(100))
-    assert max(Counter(when for when, _ in began).values()) <= A_ROUND
+    assert max(Counter(when for when, _ in began).values()) <= CALLBACKS_PER_ROUND
 
 
 @pytest.mark.virtual_time
@@ -38,7 +38,7 @@ async def test_an_uncontended_task_starts_at_once() -> None:
         nonlocal began
         began += 1
 
-    for number in range(3 * A_ROUND):
+    for number in range(3 * CALLBACKS_PER_ROUND):
         turns.call(begin)
         assert began == number + 1
         await asyncio.sleep(0)

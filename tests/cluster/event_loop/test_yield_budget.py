@@ -39,15 +39,15 @@ def test_iterating_a_list_yields_to_other_tasks(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_names_are_in_order_however_many_runs_they_were_sorted_in(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(yield_budget, "A_RUN", 3)
+    monkeypatch.setattr(yield_budget, "SORTED_PER_STEP", 3)
     names = [f"{number * 7 % 10}" for number in range(10)]
     assert list(asyncio.run(yield_budget.sort_in_pieces(names))) == sorted(names)
 
 
 def test_the_items_of_a_large_message_are_freed_in_chunks(monkeypatch: pytest.MonkeyPatch) -> None:
     """Freeing 100,000 items together with their message blocked the event loop for 60 ms."""
-    monkeypatch.setattr("ottla.cluster.listeners.kafka.request.A_PIECE", 2)
-    monkeypatch.setattr(yield_budget, "A_PIECE", 2)
+    monkeypatch.setattr("ottla.cluster.listeners.kafka.request.FREED_PER_STEP", 2)
+    monkeypatch.setattr(yield_budget, "FREED_PER_STEP", 2)
     topic = MetadataRequestTopic(name="t")
     before = sys.getrefcount(topic)
     request = MetadataRequest(topics=(topic, topic, topic))

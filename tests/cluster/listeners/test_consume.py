@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from ottla.cluster.counters import TrafficCounters
-from ottla.cluster.event_loop.round_limiter import A_ROUND
+from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.grpc.consume import MAX_KEEPALIVES_PER_STEP, READ_ONLY_JOIN_S, GrpcConsume
 from ottla.cluster.messaging.consumers.consumer_state import ConsumerState
 from ottla.cluster.security.authorization.authorizer import AllowAll
@@ -149,7 +149,7 @@ def test_an_idle_half_closed_stream_ends_without_keepalives() -> None:
 
 def test_thousands_of_simultaneous_leaves_yield_to_other_tasks() -> None:
     """When a proxy stopped, the flood of leaves used to cost the nodes their leases."""
-    consumers = serve(*(Client() for _ in range(5 * A_ROUND)))
+    consumers = serve(*(Client() for _ in range(5 * CALLBACKS_PER_ROUND)))
     in_a_round = Counter(each.left_in for each in consumers)
-    assert sum(in_a_round.values()) == 5 * A_ROUND
-    assert max(in_a_round.values()) == A_ROUND
+    assert sum(in_a_round.values()) == 5 * CALLBACKS_PER_ROUND
+    assert max(in_a_round.values()) == CALLBACKS_PER_ROUND

@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AsyncExitStack
 
 from ottla.cluster.errors import UnknownTopicOrPartitionError
-from ottla.cluster.event_loop.round_limiter import A_ROUND
+from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.cluster.replication.partition import Partition
 from ottla.errors import ErrorCode
@@ -214,7 +214,9 @@ def test_a_request_behind_a_poll_is_answered_after_it() -> None:
 def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
     async def at_listener(listener: KafkaListener) -> None:
         async with AsyncExitStack() as stack:
-            many = [Consumer(*await stack.enter_async_context(connected(listener))) for _ in range(3 * A_ROUND)]
+            many = [
+                Consumer(*await stack.enter_async_context(connected(listener))) for _ in range(3 * CALLBACKS_PER_ROUND)
+            ]
             for each in many:
                 await each.poll(1)
             for connection in listener._connections:
@@ -226,7 +228,7 @@ def test_polls_woken_by_one_record_are_spread_over_loop_rounds() -> None:
                 await asyncio.sleep(0)
             looks = Looks(listener)
             append(partition, b"news")
-            assert looks.count == A_ROUND
+            assert looks.count == CALLBACKS_PER_ROUND
             for each in many:
                 assert records(await each.answer())
 

@@ -11,7 +11,7 @@ import grpc.aio
 import pytest
 
 from ottla.cluster.errors import NotLeaderOrFollowerError
-from ottla.cluster.event_loop.round_limiter import A_ROUND
+from ottla.cluster.event_loop.round_limiter import CALLBACKS_PER_ROUND
 from ottla.cluster.listeners.grpc.fetch import GrpcFetch
 from ottla.cluster.listeners.grpc.partition_errors import PartitionErrors
 from ottla.cluster.listeners.grpc.stream_fetch import KEEPALIVE_S, LINGER_S, Context, serve
@@ -220,7 +220,7 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
                 task.cancel()
         return [after - before for before, after in pairwise(counts)]
 
-    assert max(simulate(run())) <= A_ROUND
+    assert max(simulate(run())) <= CALLBACKS_PER_ROUND
 
 
 @pytest.mark.virtual_time
