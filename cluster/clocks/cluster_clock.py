@@ -12,7 +12,7 @@ from ottla.kraft.metadata.replies import HeartbeatReply
 
 log = get_logger("clock")
 
-JUDGED_FOR_MS = 50
+CORRECTION_TTL_MS = 50
 """How long a correction is used before it is computed again: the time is read for each batch."""
 SLOW_ANSWER_MS = 10_000
 """Ignore replies that took longer: the time in them is too inaccurate."""
@@ -42,8 +42,8 @@ class ClusterClock(LoopClock):
         self.shown_ms = machine.shown_ms
         self.off_ms: Mapping[int, int] = {}
         """The offsets of the brokers whose clocks are wrong, as last reported by the controller."""
-        self._judged = CorrectedTime()
-        self._judged_ms = self._correction_ms = 0
+        self._corrected_time = CorrectedTime()
+        self._corrected_at_ms = self._correction_ms = 0
         self._has_warned = False
         self.is_compared = False
         """Whether this clock has been compared with another one, or the cluster has no other."""
@@ -53,33 +53,33 @@ class ClusterClock(LoopClock):
     def wall_ms(self) -> int:
         """Return the time for record timestamps and retention, in ms since the epoch."""
         shown_ms = self.shown_ms()
-        if 0 <= shown_ms - self._judged_ms < JUDGED_FOR_MS:
+        if 0 <= shown_ms - self._corrected_at_ms < CORRECTION_TTL_MS:
             return shown_ms + self._correction_ms
         return self._correct_time(shown_ms)
 
     def earliest_ms(self) -> int:
         """Return the earliest time that it may be. It is before `wall_ms` while clocks differ without a majority."""
-        return self.wall_ms() - self._judged.uncertain_ms
+        return self.wall_ms() - self._corrected_time.uncertain_ms
 
     def _correct_time(self, shown_ms: int) -> int:
-        found_ms = self._judged.read(shown_ms, self.now_ms())
-        self._judged_ms, self._correction_ms = shown_ms, found_ms - shown_ms
-        return found_ms
+        corrected_ms = self._corrected_time.read(shown_ms, self.now_ms())
+        self._corrected_at_ms, self._correction_ms = shown_ms, corrected_ms - shown_ms
+        return corrected_ms
 
     @property
     def may_delete(self) -> bool:
         """Whether records may be deleted because of their age."""
         self._correct_time(self.shown_ms())
-        return self._judged.agrees
+        return self._corrected_time.agrees
 
-    def compared(self, reply: HeartbeatReply, asked_ms: int, node_id: int) -> None:
-        """Process the reply to a heartbeat that was sent at `asked_ms` (monotonic)."""
+    def compared(self, reply: HeartbeatReply, sent_ms: int, node_id: int) -> None:
+        """Process the reply to a heartbeat that was sent at `sent_ms` (monotonic)."""
         now_ms = self.now_ms()
-        if now_ms - asked_ms > SLOW_ANSWER_MS:
+        if now_ms - sent_ms > SLOW_ANSWER_MS:
             return
         self.off_ms = reply.clocks_off_ms
         off_ms = self.off_ms.get(node_id, 0)
-        self._judged.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone, off_ms=off_ms)
+        self._corrected_time.compared(reply.median_ms, self.shown_ms(), now_ms, alone=reply.alone, off_ms=off_ms)
         self._correct_time(self.shown_ms())
         if not self.is_compared and (reply.alone or off_ms or reply.median_ms >= 0):
             self.is_compared = True

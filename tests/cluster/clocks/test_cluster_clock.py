@@ -1,6 +1,6 @@
 """A broker's wall clock between two readings."""
 
-from ottla.cluster.clocks.cluster_clock import JUDGED_FOR_MS, SLOW_ANSWER_MS, ClusterClock
+from ottla.cluster.clocks.cluster_clock import CORRECTION_TTL_MS, SLOW_ANSWER_MS, ClusterClock
 from ottla.kraft.metadata.replies import HeartbeatReply
 
 NOON_MS = 1_700_000_000_000
@@ -33,7 +33,7 @@ def test_a_clock_jump_is_detected_at_the_next_record() -> None:
     for off_ms in (0, 9 * DAY_MS, -9 * DAY_MS, 0):
         machine.off_ms = off_ms
         for _ in range(3):
-            machine.now_ms += JUDGED_FOR_MS // 2
+            machine.now_ms += CORRECTION_TTL_MS // 2
             assert machine.clock.wall_ms() == NOON_MS + machine.now_ms
         assert machine.clock.may_delete is (off_ms == 0)
 
