@@ -20,17 +20,17 @@ class RateLimitedLogger:
         self._counts: Counter[tuple[int, str]] = Counter()
         self._written = defaultdict[tuple[int, str], list[dict[str, object]]](list)
 
-    def write(self, level: int, event: str, **facts: object) -> None:
+    def write(self, level: int, event: str, **fields: object) -> None:
         """Write a line, unless it is a repetition or its event has occurred too often. `level` is as in `logging`."""
         if not self._counts:
-            asyncio.get_running_loop().call_later(self._window_s, self._sum_up)
+            asyncio.get_running_loop().call_later(self._window_s, self._write_totals)
         self._counts[level, event] += 1
         written = self._written[level, event]
-        if len(written) < LINES_MAX and facts not in written:
-            written.append(facts)
-            self._log.log(level, event, **facts)
+        if len(written) < LINES_MAX and fields not in written:
+            written.append(fields)
+            self._log.log(level, event, **fields)
 
-    def _sum_up(self) -> None:
+    def _write_totals(self) -> None:
         for (level, event), count in self._counts.items():
             if more := count - len(self._written[level, event]):
                 self._log.log(level, f"{event}: {count} in all", more=more)

@@ -18,9 +18,9 @@ RECENT_LINES: deque[str] = deque(maxlen=300)
 
 
 def configure(level: str, style: str, node_id: int | None = None) -> None:
-    """Log to standard error. level: debug, info, warning or error. style: text or json.
+    """Log to standard error from a level on (debug, info, warning or error), in the style text or json.
 
-    node_id: added to each line, for nodes that share their output.
+    `node_id` is added to each line, for nodes that share their output.
     """
 
     def add_node(_logger: object, _level: str, event: structlog.typing.EventDict) -> structlog.typing.EventDict:
@@ -38,39 +38,39 @@ def configure(level: str, style: str, node_id: int | None = None) -> None:
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             structlog.processors.format_exc_info,
             renderer,
-            _keep_line,
+            _remember_line,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(_LEVELS[level]),
         logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         cache_logger_on_first_use=True,
     )
     # Messages of libraries, including asyncio and Python's warnings.
-    logging.basicConfig(level=logging.WARNING, handlers=[_Lines()])
+    logging.basicConfig(level=logging.WARNING, handlers=[_StructlogHandler()])
     logging.captureWarnings(True)
     # grpc warns about every call that a shutdown ends.
     logging.getLogger("grpc").setLevel(logging.ERROR)
-    logging.getLogger("grpc._cython.cygrpc").addFilter(_is_worth_telling)
+    logging.getLogger("grpc._cython.cygrpc").addFilter(_should_log)
 
 
-def _keep_line(_logger: object, _level: str, line: Any) -> Any:
+def _remember_line(_logger: object, _level: str, line: Any) -> Any:
     RECENT_LINES.append(line[:LINE_KEPT_MAX])
     return line
 
 
-class _Lines(logging.Handler):
+class _StructlogHandler(logging.Handler):
     """Writes the records of Python's logging as structured lines of this node."""
 
     def emit(self, record: logging.LogRecord) -> None:
         """Write one record. asyncio writes several lines at once; the first one says what happened."""
         event, _, details = record.getMessage().partition("\n")
-        facts = {"details": details} if details else {}
+        fields = {"details": details} if details else {}
         # Lines of our own package do not need the logger's name.
         if record.name.partition(".")[0] != "ottla":
-            facts["logger"] = record.name
-        log.log(record.levelno, event, exc_info=record.exc_info, **facts)
+            fields["logger"] = record.name
+        log.log(record.levelno, event, exc_info=record.exc_info, **fields)
 
 
-def _is_worth_telling(record: logging.LogRecord) -> bool:
+def _should_log(record: logging.LogRecord) -> bool:
     """Whether to keep a record. grpc.aio reports a client that left before its answer as a bug, with a traceback."""
     error = record.exc_info[1] if record.exc_info else None
     return not str(error).startswith('Failed "execute_batch"')
