@@ -139,7 +139,7 @@ async def _remove_node(broker: Broker, node_id: int) -> bool:
 
 
 def read_failure(connection: socket.socket, exit_code: int) -> NodeFailure | None:
-    """Return why a child has ended; None if it has stopped on request. connection: the parent's end."""
+    """Read from the parent's end of a connection why a child has ended. Returns None if it has stopped on request."""
     with suppress(BlockingIOError):
         if message := connection.recv(MESSAGE_BYTES_MAX, socket.MSG_DONTWAIT):
             return msgspec.json.decode(message, type=NodeFailure)

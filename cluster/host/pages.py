@@ -22,17 +22,18 @@ FRESH_S = 0.5
 
 
 class PageQuery(msgspec.Struct, frozen=True):
-    """Asks a node for one of its own pages. accept: the HTTP header."""
+    """Asks a node for one of its own pages."""
 
     path: str
     accept: str = ""
+    """The value of the HTTP header."""
 
 
 GET_PAGE: RpcMethod[PageQuery, bytes] = RpcMethod("GetPage", PageQuery, bytes, TrafficClass.CLIENTS)
 
 
 def host_pages(rpc: PeerRpc, node_ids: Sequence[int], own: Mapping[str, HttpPage]) -> dict[str, HttpPage]:
-    """Answer for this node's own pages, and return those of the host by path. node_ids: begins with the first node."""
+    """Answer for this node's own pages, and return those of the host by path. `node_ids` begins with the first node."""
     nodes = _NodePages(rpc, node_ids, own)
     pages: dict[str, HttpPage] = {path: _HealthPage(nodes, path) for path in HEALTH_KEYS}
     pages.update({path: _MetricsPage(nodes, path) for path in METRICS_PATHS})
@@ -51,7 +52,7 @@ class _NodePages:
         response = await self._own[query.path].get(HttpRequest("GET", query.path, "", {"accept": query.accept}, ""))
         return b"".join(response.body)
 
-    async def ask_all(self, query: PageQuery, timeout_s: float) -> dict[int, bytes | None]:
+    async def query_all(self, query: PageQuery, timeout_s: float) -> dict[int, bytes | None]:
         calls = (self._peers.call_or_none(node_id, query, timeout_s) for node_id in self._node_ids)
         return dict(zip(self._node_ids, await asyncio.gather(*calls), strict=True))
 
@@ -68,7 +69,7 @@ class _HealthPage:
 
     async def fetch_result(self) -> HttpResponse:
         key = HEALTH_KEYS[self._path]
-        bodies = await self._nodes.ask_all(PageQuery(self._path), HEALTH_TIMEOUT_S)
+        bodies = await self._nodes.query_all(PageQuery(self._path), HEALTH_TIMEOUT_S)
         silent = {key: False, "reason": "it does not answer"}
         states = {node_id: msgspec.json.decode(body) if body else silent for node_id, body in bodies.items()}
         failed = [node_id for node_id, state in states.items() if not state[key]]
@@ -101,7 +102,7 @@ class _MergedMetrics:
         self._query = query
 
     async def fetch_result(self) -> HttpResponse:
-        bodies = await self._nodes.ask_all(self._query, METRICS_TIMEOUT_S)
+        bodies = await self._nodes.query_all(self._query, METRICS_TIMEOUT_S)
         pages = [body or _not_ready(node_id) for node_id, body in bodies.items()]
         content_type = self._query.accept
         return HttpResponse(200, content_type, await merge_pages(pages, openmetrics=content_type == OPENMETRICS))

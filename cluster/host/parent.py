@@ -39,7 +39,7 @@ class HostError(OttlaError):
 
 
 def run_host(sources: SettingsSources, config: NodeConfig, option: str | None) -> NoReturn:
-    """Run the host's nodes until they are stopped. option: the value of `--nodes`. Raises OttlaError, OSError."""
+    """Run the host's nodes until they are stopped. `option` is the value of `--nodes`. Raises OttlaError, OSError."""
     configure(config.log_level, config.log_format)
     stored = read_count(config)
     fitting = fitting_count(core_limit(), memory_limit()) if sys.platform == "linux" else 1
@@ -121,13 +121,13 @@ class Parent:
         return supervision.error
 
     def _fork(self, node_id: int) -> None:
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        with theirs:
-            node = ChildNode(self._configs[node_id], self._resize, theirs, os.getpid())
+        parent_end, child_end = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with child_end:
+            node = ChildNode(self._configs[node_id], self._resize, child_end, os.getpid())
             pid = os.fork()
             if pid == 0:
-                node.become_node(self._sources, [ours, *(child.connection for child in self._children.values())])
-        self._children[pid] = _Child(node_id, ours)
+                node.become_node(self._sources, [parent_end, *(child.connection for child in self._children.values())])
+        self._children[pid] = _Child(node_id, parent_end)
         log.info("node started", node=node_id, pid=pid, host=self._resize.host)
 
     def _handle_next_signal(self) -> None:

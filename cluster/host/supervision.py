@@ -13,10 +13,11 @@ STABLE_S = 60.0
 
 
 class NodeFailure(NamedTuple):
-    """Why a node has ended. needs_operator: a setting, a port or the data directory has refused it."""
+    """Why a node has ended."""
 
     reason: str
     needs_operator: bool = False
+    """Whether a setting, a port or the data directory has refused it."""
 
 
 class Supervision:
@@ -60,7 +61,7 @@ class Supervision:
         self.kill_at_s = min(self.kill_at_s, now_s + self._stop_timeout_s)
 
     def node_ended(self, node_id: int, failure: NodeFailure | None, now_s: float) -> float | None:
-        """Return the pause before the node's restart, or None if the host stops. failure: None after a clean stop."""
+        """Return the pause before the node's restart, or None if the host stops. A clean stop has no `failure`."""
         if self.is_stopping:
             if failure is not None:
                 self.error = self.error or f"node {node_id} did not stop cleanly: {failure.reason}"
