@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from ottla.cluster.object_storage.backups.consistent_cut import STEPS, ConsistentCut
+from ottla.cluster.object_storage.backups.consistent_cut import STEPS
 from ottla.cluster.object_storage.leaders import cuts
 from ottla.cluster.object_storage.leaders.cuts import HOLD_S
 from ottla.cluster.object_storage.messages import BackupError
@@ -16,7 +16,6 @@ from ottla.cluster.services.offsets import OffsetQuery
 from ottla.cluster.services.transactions.markers import MarkerWriter
 from ottla.errors import OttlaError
 from ottla.kraft.metadata import requests as q
-from ottla.kraft.metadata.image import MetadataImage
 from ottla.kraft.metadata.topic_names import TRANSACTIONS_TOPIC
 from ottla.lab.sim_cluster import until
 from tests.simulation.brokers import TOPIC
@@ -34,18 +33,18 @@ async def back_up_during(
 ) -> None:
     """Make one attempt at a restore point, which pauses after a step while the work can proceed."""
     await cluster.back_up()
-    take_step, steps, tasks = ConsistentCut._take_step, count(), []
+    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
+    read, reads, attempt, tasks = controller.driver.read, count(), asyncio.current_task(), []
 
-    async def pausing(cut: ConsistentCut, *kinds: Any, is_first: bool = False) -> MetadataImage:
-        image = await take_step(cut, *kinds, is_first=is_first)
-        if next(steps) == step:
+    async def delayed_read() -> object:
+        # The attempt reads from the quorum before each step, and after the last. Not every step sends other requests.
+        if asyncio.current_task() is attempt and next(reads) == step + 1:
             tasks.append(asyncio.ensure_future(work()))
             await asyncio.wait(tasks, timeout=wait_s)
-        return image
+        return await read()
 
-    controller = next(broker for broker in cluster.brokers() if broker.controller.active)
     try:
-        with patch.object(ConsistentCut, "_take_step", pausing):
+        with patch.object(controller.driver, "read", delayed_read):
             await controller.object_storage.runtime.restore_points.create()
     finally:
         await tasks[0]
