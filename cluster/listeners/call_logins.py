@@ -11,13 +11,14 @@ from ottla.cluster.security.caller import ANONYMOUS, Caller
 
 
 class PresentedCredentials(NamedTuple):
-    """The credentials of one call; each may be empty. connection: names its connection. certificate: one that
-    the TLS handshake has verified, as DER.
-    """
+    """The credentials of one call."""
 
     connection: str
+    """The name of the call's connection."""
     header: str
+    """The `authorization` header; empty if there is none."""
     certificate: bytes
+    """The certificate that the TLS handshake has verified, as DER; empty if there is none."""
 
     def __repr__(self) -> str:
         return f"PresentedCredentials({self.connection})"

@@ -25,7 +25,7 @@ class ConnectionGate:
     """Delays the connections above the rate of their listener or of their address. Waiting addresses take turns."""
 
     def __init__(self, listener: str = "", rate: int = UNLIMITED) -> None:
-        """rate: `max.connection.creation.rate`."""
+        """`rate` is the listener's `max.connection.creation.rate`."""
         self.quotas: AddressQuotas | None = None
         """Set once the broker exists."""
         self._listener = listener
@@ -33,7 +33,7 @@ class ConnectionGate:
         self._bucket = TokenBucket(rate, 0.0)
         self._waiting = FairShares[GatedConnection]()
         self._retry: asyncio.TimerHandle | None = None
-        self._lines = RateLimitedLogger(log, LASTING_S)
+        self._limited_log = RateLimitedLogger(log, LASTING_S)
 
     def gating(self, protocol: asyncio.BaseProtocol) -> asyncio.BaseProtocol:
         """Return the protocol for a new socket. `protocol` gets the socket when the limits allow it."""
@@ -42,8 +42,8 @@ class ConnectionGate:
 
     def connection_arrived(self, connection: "GatedConnection") -> None:
         """Admit a connection now, or let it wait."""
-        if not self._waiting.share_of(connection.address) and self._take_connection(connection):
-            connection.admit_connection()
+        if not self._waiting.share_of(connection.address) and self._try_acquire(connection):
+            connection.admit()
             return
         self._waiting.add_item(connection.address, connection)
         if self._waiting.total > WAITING_MAX:
@@ -59,9 +59,9 @@ class ConnectionGate:
         """Close all waiting connections: the listener stops."""
         for connection in self._waiting.all_items():
             self.connection_left(connection)
-            connection.abort_connection()
+            connection.abort()
 
-    def _take_connection(self, connection: "GatedConnection") -> bool:
+    def _try_acquire(self, connection: "GatedConnection") -> bool:
         now_s = asyncio.get_running_loop().time()
         if not self._bucket.has_token(self._rate, now_s):
             return False
@@ -77,10 +77,10 @@ class ConnectionGate:
             if over_quota >= self._waiting.owners or not self._bucket.has_token(self._rate, loop.time()):
                 break
             connection = self._waiting.next_in_turn()
-            if self._take_connection(connection):
+            if self._try_acquire(connection):
                 over_quota = 0
                 self.connection_left(connection)
-                connection.admit_connection()
+                connection.admit()
             else:
                 over_quota += 1
         for connection in self._waiting.all_items():
@@ -90,8 +90,8 @@ class ConnectionGate:
 
     def _refuse(self, connection: "GatedConnection") -> None:
         self.connection_left(connection)
-        connection.abort_connection()
-        self._lines.write(
+        connection.abort()
+        self._limited_log.write(
             logging.WARNING,
             "connection closed: too many new connections",
             listener=self._listener,
@@ -136,7 +136,7 @@ class GatedConnection(asyncio.BufferedProtocol):
         """Stop waiting."""
         self._gate.connection_left(self)
 
-    def admit_connection(self) -> None:
+    def admit(self) -> None:
         """Give the socket to the listener's protocol."""
         socket, protocol = self._socket, self._protocol
         if socket.is_closing():
@@ -154,6 +154,6 @@ class GatedConnection(asyncio.BufferedProtocol):
         else:
             cast("asyncio.Protocol", protocol).data_received(bytes(self._first_byte))
 
-    def abort_connection(self) -> None:
+    def abort(self) -> None:
         """Close the socket."""
         self._socket.abort()

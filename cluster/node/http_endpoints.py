@@ -73,7 +73,7 @@ class HttpEndpoints:
                 log.info("web console", url=f"{scheme}://{advertised[listener.endpoint.name].address}")
         async with asyncio.TaskGroup() as tasks:
             for listener in self.listeners:
-                tasks.create_task(listener.run_listener(site))
+                tasks.create_task(listener.run(site))
 
     def opened(self, broker: Broker, disk: Disk, listeners: Iterable[KafkaListener], host: HostMember | None) -> None:
         """Add the pages and calls that need a broker, once the data directory is open."""
@@ -102,8 +102,8 @@ class HttpEndpoints:
         atomic = GrpcPublishAtomic(broker.atomic_publish, broker.clock, self.counters.requests)
         pull = GrpcPull(broker.pulls, broker.admin, broker.authorizer, self.counters.traffic)
         calls = {
-            f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.one),
-            f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.one),
+            f"{MESSAGING}/Publish": UnaryCall(pb.PublishRequest, publish.publish),
+            f"{MESSAGING}/PublishAtomic": UnaryCall(pb.PublishAtomicRequest, atomic.publish),
             f"{MESSAGING}/Pull": UnaryCall(pb.PullRequest, pull.pull, pull.undelivered),
             f"{MESSAGING}/Acknowledge": UnaryCall(pb.AcknowledgeRequest, pull.acknowledge),
         }
@@ -112,4 +112,4 @@ class HttpEndpoints:
     async def end_http_calls(self) -> None:
         """End all calls, so that their clients move to other nodes. Pages are still served."""
         await self.console.end_console_requests()
-        await self._calls.end_connect_calls()
+        await self._calls.close()

@@ -202,7 +202,7 @@ class Node:
         # HTTP clients are disconnected while the gRPC listeners close.
         await http.end_http_calls()
         for listener in node_listeners.grpc:
-            await listener.close_listener()
+            await listener.close()
 
     async def _close_console_on_stop(self, http: HttpEndpoints) -> None:
         await self._stop_requested.wait()
@@ -282,7 +282,7 @@ class Node:
         await broker.lease.unfenced.wait()
         if self._access is not None:
             await self._access.ready.wait()
-        await listener.run_listener(self._platform.wrap_responder(listener, dispatcher(services, listener.unsent)))
+        await listener.run(self._platform.wrap_responder(listener, dispatcher(services, listener.unsent)))
 
     async def _announce(self, broker: Broker, node_listeners: NodeListeners, loop_delays: Durations) -> None:
         await broker.lease.unfenced.wait()

@@ -66,7 +66,7 @@ class NodeConsole:
 
     async def end_console_requests(self) -> None:
         """End all requests and streams of the API, so that pages move to other nodes; then end the worker."""
-        await self._calls.end_open_calls()
+        await self._calls.close()
         if self._worker is not None:
             await self._worker.close_worker()
 

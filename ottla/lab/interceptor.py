@@ -5,7 +5,7 @@ from collections.abc import Callable, Coroutine, Sequence
 from typing import Any
 
 from ottla.cluster.listeners.kafka.idle_polls import IdlePoll, PollingClient
-from ottla.cluster.listeners.kafka.request import Client, RequestT, ResponseSlot, answer_bytes
+from ottla.cluster.listeners.kafka.request import Client, RequestT, ResponseSlot, encode_response
 from ottla.cluster.listeners.kafka.responders import IdlePollResponder, ProduceResponder, RequestResponder
 from ottla.cluster.listeners.kafka.server import KafkaListener
 from ottla.errors import ErrorCode
@@ -104,7 +104,7 @@ class Interceptor:
         if not metadata.topics or not interception.matches(header.api_key, header.client_id):
             return pieces
         interception.count += 1
-        return [answer_bytes(without_topics(metadata, error), header)]
+        return [encode_response(without_topics(metadata, error), header)]
 
 
 class _Produce:
@@ -162,7 +162,7 @@ class _AllPolls:
 
 def _close_connection(client: Client) -> None:
     if client.connection is not None:
-        client.connection.close_connection()
+        client.connection.close()
 
 
 def _matching(active: Sequence[Interception], header: RequestHeader) -> Interception | None:
@@ -181,9 +181,9 @@ def _refused(interception: Interception, error: ErrorCode, header: RequestHeader
     ):
         # Later requests of a fetch session name no partitions that could carry an error. An empty response ends the
         # session, and the client sends a full request.
-        return answer_bytes(FetchResponse(), header)
+        return encode_response(FetchResponse(), header)
     interception.count += 1
-    return answer_bytes(refusal(request, header.api_version, error), header)
+    return encode_response(refusal(request, header.api_version, error), header)
 
 
 def _read(kind: type[RequestT], header: RequestHeader, frame: memoryview) -> RequestT:

@@ -60,7 +60,7 @@ class SimKafkaListener(KafkaServer):
         """Serve until cancelled."""
         await self._broker.lease.unfenced.wait()
         self._broker.readiness.opened()
-        await self.run_listener(dispatcher(self._services, self.unsent))
+        await self.run(dispatcher(self._services, self.unsent))
 
     async def serve_socket(self, socket: SimSocket, received: asyncio.StreamReader) -> None:
         """Pass the received bytes to a new connection until they end."""

@@ -34,7 +34,9 @@ class Publisher:
         self.left = asyncio.Event()
         self._came = asyncio.Semaphore(0)
 
-    async def one(self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None) -> pb.PublishResponse:
+    async def publish(
+        self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None
+    ) -> pb.PublishResponse:
         self.got.append((caller, request, time_left_s))
         self._came.release()
         try:
@@ -93,10 +95,10 @@ def with_listener(
         listener = HttpListener(Endpoint("WEB", "127.0.0.1", 0), unsent=unsent)
         calls, publisher = ConnectCalls(), Publisher()
         if opened:
-            calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, publisher.one)})
+            calls.serve_calls({PUBLISH: UnaryCall(pb.PublishRequest, publisher.publish)})
         site = HttpRouter(AllowedHosts([]), {"/livez": LivePage()}, calls, origins)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(listener.run_listener(site))
+            serving = tasks.create_task(listener.run(site))
             await listener.opened.wait()
             try:
                 await use(listener.port, publisher, calls)

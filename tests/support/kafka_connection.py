@@ -98,12 +98,12 @@ async def with_listener(
         lambda: 0,
     )
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run_listener(dispatcher))
+        serving = tasks.create_task(listener.run(dispatcher))
         try:
             await listener.opened.wait()
             await use(listener)
         finally:
-            listener.close_listener()
+            listener.close()
             await asyncio.wait([serving])
 
 

@@ -90,11 +90,11 @@ class SaslLab(LoginsLab):
 async def sasl_lab(settings: SaslSettings = QUICK, limits: KafkaLimits | None = None) -> AsyncIterator[SaslLab]:
     lab = SaslLab(settings, limits or KafkaLimits())
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        tasks.create_task(lab.listener.run_listener(lab.dispatcher))
+        tasks.create_task(lab.listener.run(lab.dispatcher))
         await lab.listener.opened.wait()
         try:
             yield lab
         finally:
             for wire in lab.wires:
                 wire.writer.close()
-            lab.listener.close_listener()
+            lab.listener.close()

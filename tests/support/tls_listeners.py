@@ -54,7 +54,7 @@ async def kafka(security: ListenerSecurity) -> AsyncIterator[KafkaListener]:
     )
     listener = KafkaListener(Endpoint("KAFKA", HOST, 0), KafkaLimits(), security=security)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run_listener(dispatcher))
+        serving = tasks.create_task(listener.run(dispatcher))
         await listener.opened.wait()
         yield listener
         await until(lambda: not listener.connections)

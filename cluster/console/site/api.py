@@ -70,7 +70,7 @@ class ConsoleApi:
             slot = self._requests.hold_slot(client_of(caller))
         with slot:
             asked = ApiRequest(request.method, request.path, request.query, body, visitor.caller)
-            return await sender.unless_gone(self._run(asked, sender, visitor, accepts_gzip(request.headers)))
+            return await sender.unless_disconnected(self._run(asked, sender, visitor, accepts_gzip(request.headers)))
 
     async def _run(
         self, request: ApiRequest, sender: HttpPeer, visitor: ConsoleVisitor, may_compress: bool
@@ -92,9 +92,9 @@ class ConsoleApi:
         return None
 
 
-async def _read_body(request: HttpRequest, sender: HttpPeer, most_bytes: int) -> bytes:
+async def _read_body(request: HttpRequest, sender: HttpPeer, max_bytes: int) -> bytes:
     """Return the body, which must be JSON: other sites' forms cannot send that. Raises OttlaError, HttpPeerError."""
-    body = bytes(await sender.body(most_bytes, request.headers.get("content-length", "")))
+    body = bytes(await sender.body(max_bytes, request.headers.get("content-length", "")))
     if body and request.headers.get("content-type", "").partition(";")[0].strip().lower() != "application/json":
         raise InvalidRequestError("the body must be JSON: send `content-type: application/json`")
     return body

@@ -14,7 +14,7 @@ import msgspec
 from ottla.cluster.console.routes import ApiRequest, Download, route
 from ottla.cluster.console.site.errors import ApiErrorBody, ApiFailure
 from ottla.cluster.console.site.operations import OperationRunner
-from ottla.cluster.listeners.http.errors import LateError
+from ottla.cluster.listeners.http.errors import DeadlineExceededError
 from ottla.cluster.security.caller import Caller
 from ottla.common.node_log import get_logger
 from ottla.errors import OttlaError
@@ -89,7 +89,7 @@ class LiveRoutes:
             async with asyncio.timeout(EVALUATION_MAX_S):
                 result = await self._operations.run_operation(ApiRequest("GET", path, query, b"", caller))
         except TimeoutError:
-            raise LateError(f"{path[:200]} gave no answer within {EVALUATION_MAX_S:g} s") from None
+            raise DeadlineExceededError(f"{path[:200]} gave no answer within {EVALUATION_MAX_S:g} s") from None
         if isinstance(result, bytes):
             return result
         async with aclosing(result.chunks if isinstance(result, Download) else result):

@@ -28,7 +28,7 @@ class GrpcAccess(GrpcConfigs):
         response, yield_budget = pb.DescribeAclsResponse(), YieldBudget()
         for acl in await or_abort(self._acls.describe_acls(_filter(request.filter)), context):
             await yield_budget.pause()
-            response.acls.append(_message(acl))
+            response.acls.append(_acl_message(acl))
         return response
 
     async def CreateAcls(self, request: pb.CreateAclsRequest, context: Context) -> pb.CreateAclsResponse:
@@ -45,13 +45,13 @@ class GrpcAccess(GrpcConfigs):
         """Delete the ACLs that match any of the filters; none if one of these is invalid."""
         try:
             filters = await map_in_pieces(request.filters, _checked_filter)
-            found = await self._acls.delete_acls(self._caller(context), filters, context.time_remaining())
+            deleted = await self._acls.delete_acls(self._caller(context), filters, context.time_remaining())
         except OttlaError as error:
             await abort(context, error)
         response, yield_budget = pb.DeleteAclsResponse(), YieldBudget()
-        for acl in dict.fromkeys(acl for each in found for acl in each):
+        for acl in dict.fromkeys(acl for acls in deleted for acl in acls):
             await yield_budget.pause()
-            response.acls.append(_message(acl))
+            response.acls.append(_acl_message(acl))
         return response
 
     async def ExplainAccess(self, request: pb.ExplainAccessRequest, context: Context) -> pb.ExplainAccessResponse:
@@ -64,62 +64,62 @@ class GrpcAccess(GrpcConfigs):
         return pb.ExplainAccessResponse(
             allowed=decision.allowed,
             reason=decision.reason,
-            acl=None if decision.acl is None else _message(decision.acl),
-            related=map(_message, related),
+            acl=None if decision.acl is None else _acl_message(decision.acl),
+            related=map(_acl_message, related),
         )
 
     async def DescribeUserScramCredentials(
         self, request: pb.DescribeUserScramCredentialsRequest, context: Context
     ) -> pb.DescribeUserScramCredentialsResponse:
         """List users with their mechanisms."""
-        found = await or_abort(self._users.describe_users(request.users), context)
-        return pb.DescribeUserScramCredentialsResponse(users=await map_in_pieces(found, _user))
+        users = await or_abort(self._users.describe_users(request.users), context)
+        return pb.DescribeUserScramCredentialsResponse(users=await map_in_pieces(users, _user))
 
     async def AlterUserScramCredentials(
         self, request: pb.AlterUserScramCredentialsRequest, context: Context
     ) -> pb.AlterUserScramCredentialsResponse:
         """Set and delete credentials, with a separate result for each user."""
-        wanted = [RequestedCredential(each.user, each.mechanism) for each in request.deletions]
-        wanted += await map_in_pieces(
+        credentials = [RequestedCredential(deletion.user, deletion.mechanism) for deletion in request.deletions]
+        credentials += await map_in_pieces(
             request.upsertions,
-            lambda each: RequestedCredential(
-                each.user, each.mechanism, each.iterations, each.salt, each.salted_password
+            lambda upsertion: RequestedCredential(
+                upsertion.user, upsertion.mechanism, upsertion.iterations, upsertion.salt, upsertion.salted_password
             ),
         )
-        work = self._users.alter_users(self._caller(context), wanted, context.time_remaining())
-        outcomes = await or_abort(work, context)
+        altering = self._users.alter_users(self._caller(context), credentials, context.time_remaining())
+        outcomes = await or_abort(altering, context)
         return pb.AlterUserScramCredentialsResponse(
             users=[pb.AlteredScramUser(name=name, error=of_refusal(refusal)) for name, refusal in outcomes.items()]
         )
 
 
-def _filter(wanted: pb.Acl) -> AclFields:
+def _filter(message: pb.Acl) -> AclFields:
     return AclFields(
-        wanted.resource_type or ANY,
-        wanted.pattern_type or ANY,
-        wanted.resource_name or None,
-        wanted.principal or None,
-        wanted.host or None,
-        wanted.operation or ANY,
-        wanted.permission or ANY,
+        message.resource_type or ANY,
+        message.pattern_type or ANY,
+        message.resource_name or None,
+        message.principal or None,
+        message.host or None,
+        message.operation or ANY,
+        message.permission or ANY,
     )
 
 
-def _checked_filter(wanted: pb.Acl) -> AclFields:
-    found = _filter(wanted)
-    found.check_filter()
-    return found
+def _checked_filter(message: pb.Acl) -> AclFields:
+    fields = _filter(message)
+    fields.check_filter()
+    return fields
 
 
-def _acl(wanted: pb.Acl) -> Acl:
+def _acl(message: pb.Acl) -> Acl:
     return AclFields(
-        wanted.resource_type,
-        wanted.pattern_type or PatternType.LITERAL,
-        wanted.resource_name,
-        wanted.principal,
-        wanted.host or WILDCARD,
-        wanted.operation,
-        wanted.permission,
+        message.resource_type,
+        message.pattern_type or PatternType.LITERAL,
+        message.resource_name,
+        message.principal,
+        message.host or WILDCARD,
+        message.operation,
+        message.permission,
     ).to_acl()
 
 
@@ -137,7 +137,7 @@ def _question(request: pb.ExplainAccessRequest) -> AccessQuestion:
     return AccessQuestion(entry.principal, entry.host, entry.operation, pattern.kind, pattern.name)
 
 
-def _message(acl: Acl) -> pb.Acl:
+def _acl_message(acl: Acl) -> pb.Acl:
     pattern, entry = acl
     return pb.Acl(
         resource_type=pb.AclResourceType.ValueType(pattern.kind),
@@ -150,12 +150,12 @@ def _message(acl: Acl) -> pb.Acl:
     )
 
 
-def _user(found: DescribedUser) -> pb.ScramUser:
+def _user(user: DescribedUser) -> pb.ScramUser:
     return pb.ScramUser(
-        name=found.name,
-        error=None if found.error is None else to_proto(found.error),
+        name=user.name,
+        error=None if user.error is None else to_proto(user.error),
         credentials=[
             pb.ScramCredentialInfo(mechanism=pb.ScramMechanism.ValueType(mechanism), iterations=iterations)
-            for mechanism, iterations in found.iterations.items()
+            for mechanism, iterations in user.iterations.items()
         ],
     )

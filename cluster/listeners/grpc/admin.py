@@ -100,29 +100,29 @@ class GrpcAdmin(GrpcBackups):
 
     async def CreateTopics(self, request: pb.CreateTopicsRequest, context: Context) -> pb.CreateTopicsResponse:
         """Create topics, each with its own result."""
-        wanted = requests.CreateTopics(
+        change = requests.CreateTopics(
             topics=tuple(await map_in_pieces(request.topics, _new_topic)), validate_only=request.validate_only
         )
-        reply = await self._change(wanted, replies.TopicsCreated, context)
+        reply = await self._change(change, replies.TopicsCreated, context)
         return pb.CreateTopicsResponse(topics=await map_in_pieces(reply.topics, _created))
 
     async def DeleteTopics(self, request: pb.DeleteTopicsRequest, context: Context) -> pb.DeleteTopicsResponse:
         """Delete topics, each with its own result."""
-        wanted = requests.DeleteTopics(names=tuple(request.names))
-        reply = await self._change(wanted, replies.TopicsDeleted, context)
+        change = requests.DeleteTopics(names=tuple(request.names))
+        reply = await self._change(change, replies.TopicsDeleted, context)
         return pb.DeleteTopicsResponse(topics=await map_in_pieces(reply.topics, _deleted))
 
     async def CreatePartitions(
         self, request: pb.CreatePartitionsRequest, context: Context
     ) -> pb.CreatePartitionsResponse:
         """Increase a topic's number of partitions."""
-        wanted = requests.CreatePartitions(
+        change = requests.CreatePartitions(
             topic=request.topic,
             total_count=request.total_count,
             assignments=tuple(await map_in_pieces(request.assignments, _assigned)),
             validate_only=request.validate_only,
         )
-        await self._change(wanted, replies.Done, context)
+        await self._change(change, replies.Done, context)
         return pb.CreatePartitionsResponse()
 
     async def DeleteRecords(self, request: pb.DeleteRecordsRequest, context: Context) -> pb.DeleteRecordsResponse:
@@ -130,12 +130,14 @@ class GrpcAdmin(GrpcBackups):
         response = pb.DeleteRecordsResponse()
         caller = self._caller(context)
         yield_budget = YieldBudget()
-        for wanted in request.partitions:
+        for partition in request.partitions:
             await yield_budget.pause()
-            outcome = await self._delete_records.delete(caller, wanted.topic, wanted.partition, wanted.before_offset)
+            outcome = await self._delete_records.delete(
+                caller, partition.topic, partition.partition, partition.before_offset
+            )
             response.partitions.add(
-                topic=wanted.topic,
-                partition=wanted.partition,
+                topic=partition.topic,
+                partition=partition.partition,
                 error=None if outcome.error is None else to_proto(outcome.error),
                 log_start_offset=outcome.log_start_offset,
             )
@@ -147,21 +149,21 @@ class GrpcAdmin(GrpcBackups):
             names = ", ".join(pb.ElectionType.keys())
             error = f"unknown election type {request.type}: this release supports {names}"
             await abort(context, InvalidRequestError(error))
-        wanted = requests.ElectLeaders(
+        change = requests.ElectLeaders(
             unclean=request.type == pb.ELECTION_TYPE_UNCLEAN,
             partitions=tuple(await map_in_pieces(request.partitions, _topic_partition)),
         )
-        reply = await self._change(wanted, replies.LeadersElected, context)
+        reply = await self._change(change, replies.LeadersElected, context)
         return pb.ElectLeadersResponse(partitions=await map_in_pieces(reply.partitions, _elected))
 
     async def AlterPartitionReassignments(
         self, request: pb.AlterPartitionReassignmentsRequest, context: Context
     ) -> pb.AlterPartitionReassignmentsResponse:
         """Begin or cancel reassignments of partitions, each with its own result."""
-        wanted = requests.AlterPartitionReassignments(
+        change = requests.AlterPartitionReassignments(
             reassignments=tuple(await map_in_pieces(request.reassignments, _reassignment))
         )
-        reply = await self._change(wanted, replies.ReassignmentsAltered, context)
+        reply = await self._change(change, replies.ReassignmentsAltered, context)
         return pb.AlterPartitionReassignmentsResponse(partitions=await map_in_pieces(reply.partitions, _reassigned))
 
     async def ListPartitionReassignments(
@@ -169,20 +171,20 @@ class GrpcAdmin(GrpcBackups):
     ) -> pb.ListPartitionReassignmentsResponse:
         """List the partitions with an ongoing reassignment."""
         response = pb.ListPartitionReassignmentsResponse()
-        for topic, number, found in self._admin.image.partitions():
-            if found.reassigning:
+        for topic, number, partition in self._admin.image.partitions():
+            if partition.reassigning:
                 response.reassignments.add(
                     topic=topic.name,
                     partition=number,
-                    replicas=found.replicas,
-                    adding_replicas=found.adding,
-                    removing_replicas=found.removing,
+                    replicas=partition.replicas,
+                    adding_replicas=partition.adding,
+                    removing_replicas=partition.removing,
                 )
         return response
 
     async def DescribeLogDirs(self, request: pb.DescribeLogDirsRequest, context: Context) -> pb.DescribeLogDirsResponse:
         """Describe this node's data directory with its replicas and stray logs."""
-        found = self._log_dir.replicas(frozenset(request.topics) or None)
+        replicas = self._log_dir.replicas(frozenset(request.topics) or None)
         may_see_stores = self._may_see_stores(context)
 
         def describe(partition: Partition) -> pb.ReplicaLog:
@@ -194,7 +196,7 @@ class GrpcAdmin(GrpcBackups):
             log_dir=self._log_dir.path,
             total_bytes=self._log_dir.total_bytes,
             usable_bytes=self._log_dir.usable_bytes,
-            replicas=await map_in_pieces(found, describe),
+            replicas=await map_in_pieces(replicas, describe),
             stray_logs=await map_in_pieces(await self._log_dir.stray_logs(), _stray_log),
             damaged_ranges=map(_damaged_range, islice(self._log_dir.repairs.reports(), DAMAGED_RANGES_MAX)),
             unreadable_logs=self._log_dir.repairs.unreadable_logs().values(),
@@ -234,22 +236,22 @@ class GrpcAdmin(GrpcBackups):
         self, request: pb.UnregisterBrokerRequest, context: Context
     ) -> pb.UnregisterBrokerResponse:
         """Remove a broker from the cluster's metadata."""
-        wanted = requests.UnregisterBrokerRequest(node_id=request.node_id)
-        await self._change(wanted, replies.Done, context)
+        change = requests.UnregisterBrokerRequest(node_id=request.node_id)
+        await self._change(change, replies.Done, context)
         return pb.UnregisterBrokerResponse()
 
     async def DescribeQuorum(self, _request: pb.DescribeQuorumRequest, context: Context) -> pb.DescribeQuorumResponse:
         """Return the quorum's state from its leader, or from this node if there is no leader."""
-        found = await or_abort(self._quorum.describe(), context)
+        quorum = await or_abort(self._quorum.describe(), context)
         return pb.DescribeQuorumResponse(
-            leader_id=found.leader_id,
-            term=found.term,
-            commit_index=found.commit_index,
-            applied_index=found.applied_index,
-            log_start_index=found.log_start_index,
-            log_end_index=found.log_end_index,
-            snapshot_index=found.snapshot_index,
-            node_id=found.node_id,
+            leader_id=quorum.leader_id,
+            term=quorum.term,
+            commit_index=quorum.commit_index,
+            applied_index=quorum.applied_index,
+            log_start_index=quorum.log_start_index,
+            log_end_index=quorum.log_end_index,
+            snapshot_index=quorum.snapshot_index,
+            node_id=quorum.node_id,
             replicas=[
                 pb.QuorumReplica(
                     node_id=replica.node_id,
@@ -260,7 +262,7 @@ class GrpcAdmin(GrpcBackups):
                     host=replica.address.rpartition(":")[0],
                     port=int(replica.address.rpartition(":")[2]),
                 )
-                for replica in found.replicas
+                for replica in quorum.replicas
             ],
         )
 
@@ -290,66 +292,69 @@ class GrpcAdmin(GrpcBackups):
         self, request: pb.UpdateMetadataLevelRequest, context: Context
     ) -> pb.UpdateMetadataLevelResponse:
         """Raise the cluster's metadata level."""
-        wanted = requests.UpdateMetadataLevel(level=request.level)
-        reply = await self._change(wanted, replies.MetadataLevelUpdated, context)
+        change = requests.UpdateMetadataLevel(level=request.level)
+        reply = await self._change(change, replies.MetadataLevelUpdated, context)
         return pb.UpdateMetadataLevelResponse(level=reply.level)
 
 
-def _new_topic(wanted: pb.NewTopic) -> requests.NewTopic:
-    ordered = sorted(wanted.assignments, key=lambda assignment: assignment.partition)
+def _new_topic(topic: pb.NewTopic) -> requests.NewTopic:
+    ordered = sorted(topic.assignments, key=lambda assignment: assignment.partition)
     return requests.NewTopic(
-        name=wanted.name,
-        partitions=wanted.partitions,
-        replication_factor=wanted.replication_factor,
+        name=topic.name,
+        partitions=topic.partitions,
+        replication_factor=topic.replication_factor,
         assignments=tuple(map(_assigned, ordered)),
-        configs=dict(wanted.configs),
+        configs=dict(topic.configs),
     )
 
 
-def _assigned(wanted: pb.ReplicaAssignment) -> tuple[int, ...]:
-    return tuple(wanted.broker_ids)
+def _assigned(assignment: pb.ReplicaAssignment) -> tuple[int, ...]:
+    return tuple(assignment.broker_ids)
 
 
-def _created(found: replies.CreatedTopic) -> pb.CreatedTopic:
+def _created(topic: replies.CreatedTopic) -> pb.CreatedTopic:
     return pb.CreatedTopic(
-        name=found.name,
-        topic_id="" if found.refusal is not None else str(found.topic_id),
-        error=of_refusal(found.refusal),
-        partitions=found.partitions,
-        replication_factor=found.replication_factor,
+        name=topic.name,
+        topic_id="" if topic.refusal is not None else str(topic.topic_id),
+        error=of_refusal(topic.refusal),
+        partitions=topic.partitions,
+        replication_factor=topic.replication_factor,
     )
 
 
-def _deleted(found: replies.DeletedTopic) -> pb.DeletedTopic:
-    return pb.DeletedTopic(name=found.name, error=of_refusal(found.refusal))
+def _deleted(topic: replies.DeletedTopic) -> pb.DeletedTopic:
+    return pb.DeletedTopic(name=topic.name, error=of_refusal(topic.refusal))
 
 
-def _topic_partition(wanted: common_pb2.TopicPartition) -> tuple[str, int]:
-    return wanted.topic, wanted.partition
+def _topic_partition(message: common_pb2.TopicPartition) -> tuple[str, int]:
+    return message.topic, message.partition
 
 
-def _elected(found: replies.ElectedLeader) -> pb.ElectedLeader:
+def _elected(election: replies.ElectedLeader) -> pb.ElectedLeader:
     return pb.ElectedLeader(
-        topic=found.topic, partition=found.partition, error=of_refusal(found.refusal), leader_id=found.leader
+        topic=election.topic,
+        partition=election.partition,
+        error=of_refusal(election.refusal),
+        leader_id=election.leader,
     )
 
 
-def _reassignment(wanted: pb.Reassignment) -> requests.Reassignment:
-    return requests.Reassignment(topic=wanted.topic, partition=wanted.partition, replicas=tuple(wanted.replicas))
+def _reassignment(message: pb.Reassignment) -> requests.Reassignment:
+    return requests.Reassignment(topic=message.topic, partition=message.partition, replicas=tuple(message.replicas))
 
 
-def _replica_log(found: Partition, obstacle: str) -> pb.ReplicaLog:
+def _replica_log(partition: Partition, obstacle: str) -> pb.ReplicaLog:
     return pb.ReplicaLog(
-        topic=found.topic,
-        partition=found.identity.partition,
-        size_bytes=found.log.size_bytes,
-        log_start_offset=found.start_offset,
-        log_end_offset=found.log.log_end_offset,
-        offset_lag=offset_lag(found),
-        leads=isinstance(found.role, LeaderState),
-        local_start_offset=found.local_start_offset,
-        remote_bytes=found.remote.size_bytes,
-        uploaded_offset=found.uploaded_offset,
+        topic=partition.topic,
+        partition=partition.identity.partition,
+        size_bytes=partition.log.size_bytes,
+        log_start_offset=partition.start_offset,
+        log_end_offset=partition.log.log_end_offset,
+        offset_lag=offset_lag(partition),
+        leads=isinstance(partition.role, LeaderState),
+        local_start_offset=partition.local_start_offset,
+        remote_bytes=partition.remote.size_bytes,
+        uploaded_offset=partition.uploaded_offset,
         obstacle=obstacle,
     )
 
@@ -365,20 +370,20 @@ def _damaged_range(report: DamageReport) -> pb.DamagedRange:
     )
 
 
-def _stray_log(found: StrayLog) -> pb.StrayLog:
+def _stray_log(stray: StrayLog) -> pb.StrayLog:
     return pb.StrayLog(
-        folder=found.folder,
-        topic=found.identity.topic_name,
-        topic_id=found.identity.topic_id,
-        partition=found.identity.partition,
-        size_bytes=found.size_bytes,
-        log_start_offset=found.start_offset,
-        log_end_offset=found.end_offset,
-        latest_leader_epoch=found.latest_epoch,
-        error=found.error,
-        truncated=found.truncated,
+        folder=stray.folder,
+        topic=stray.identity.topic_name,
+        topic_id=stray.identity.topic_id,
+        partition=stray.identity.partition,
+        size_bytes=stray.size_bytes,
+        log_start_offset=stray.start_offset,
+        log_end_offset=stray.end_offset,
+        latest_leader_epoch=stray.latest_epoch,
+        error=stray.error,
+        truncated=stray.truncated,
     )
 
 
-def _reassigned(found: replies.AlteredReassignment) -> pb.AlteredReassignment:
-    return pb.AlteredReassignment(topic=found.topic, partition=found.partition, error=of_refusal(found.refusal))
+def _reassigned(result: replies.AlteredReassignment) -> pb.AlteredReassignment:
+    return pb.AlteredReassignment(topic=result.topic, partition=result.partition, error=of_refusal(result.refusal))

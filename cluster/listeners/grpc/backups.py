@@ -22,8 +22,8 @@ from ottla.kraft.metadata.errors import InvalidRequestError
 from ottla.kraft.metadata.topic_names import MAX_NAME_LENGTH
 from ottla.v1 import admin_pb2 as pb
 
-DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S = 60.0, 3600.0
-RESPONSE_S = 3.0
+DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S = 60.0, 3600.0
+RESPONSE_RESERVE_S = 3.0
 PROBLEMS_MAX, LOSSES_MAX = 10, 100
 
 
@@ -90,10 +90,8 @@ class GrpcBackups(GrpcTransactionAdmin):
         self, request: pb.ListRestorePointsRequest, context: Context
     ) -> pb.ListRestorePointsResponse:
         """List the newest restore points in a store."""
-        url, catalog = (
-            await self._checked_url(context, request.url, request.topic),
-            self._backups.storage.runtime.catalog,
-        )
+        url = await self._checked_url(context, request.url, request.topic)
+        catalog = self._backups.storage.runtime.catalog
         stored = await or_abort(catalog.restore_points(url), context)
         points = [
             point
@@ -103,7 +101,8 @@ class GrpcBackups(GrpcTransactionAdmin):
         ]
         if request.topic:
             topics, errors = await or_abort(catalog.topics_named(url, points, request.topic), context)
-            for error in errors.values():
+            if errors:
+                error = next(iter(errors.values()))
                 await abort(context, InvalidRequestError(f"{error}: delete this object, or give a time with --at"))
             listed = [
                 _restore_point(point._replace(topics=1, partitions=topic.partitions, size_bytes=topic.size_bytes))
@@ -183,8 +182,8 @@ class GrpcBackups(GrpcTransactionAdmin):
 
 def _timeout_s(context: Context) -> float:
     """Stay below the caller's timeout, so that it still receives the reason for a failure."""
-    left_s = min(context.time_remaining() or DEFAULT_TIMEOUT_S, LONGEST_TIMEOUT_S)
-    return max(left_s - RESPONSE_S, left_s / 2)
+    left_s = min(context.time_remaining() or DEFAULT_TIMEOUT_S, MAX_TIMEOUT_S)
+    return max(left_s - RESPONSE_RESERVE_S, left_s / 2)
 
 
 def _restore_point(point: RestorePoint) -> pb.RestorePoint:

@@ -20,7 +20,7 @@ TEXT_BYTES_MAX = 2**15 - 1
 """Maximum size of a string in UTF-8, as in the Kafka protocol and in the records that store groups."""
 TOTAL_ENTRIES_MAX = 100_000
 """Maximum for all lists in a request together. 10,000 partitions with their replicas need less than half of it."""
-SHOWN = 40
+SHOWN_CHARS_MAX = 40
 STREAMS = ("StreamProduce", "StreamFetch", "StreamPublish", "Consume")
 """The calls with a stream of requests."""
 WITH_RECORDS = (log_pb2.DESCRIPTOR, messaging_pb2.DESCRIPTOR)
@@ -38,7 +38,7 @@ def check_entries(request: Message) -> None:
             )
 
 
-async def check_within(request: Message) -> None:
+async def check_nested_limits(request: Message) -> None:
     """Raise InvalidRequestError if a string is too long, or if all lists together have too many entries.
 
     Requests with records are skipped: records are the client's own data, and there are many.
@@ -46,11 +46,11 @@ async def check_within(request: Message) -> None:
     if request.DESCRIPTOR.file in WITH_RECORDS or request.ByteSize() <= TEXT_BYTES_MAX:
         return
     yield_budget = YieldBudget()
-    things = 0
+    entries = 0
     for field, values in _fields(request):
         await yield_budget.pause()
-        things += len(values)
-        if things > TOTAL_ENTRIES_MAX:
+        entries += len(values)
+        if entries > TOTAL_ENTRIES_MAX:
             raise InvalidRequestError(
                 f"the lists of this {request.DESCRIPTOR.name} have more than {TOTAL_ENTRIES_MAX} entries in total"
             )
@@ -63,7 +63,7 @@ def _check_texts(field: FieldDescriptor, texts: Sequence[str]) -> None:
         # A character has at most four bytes.
         if 4 * len(text) > TEXT_BYTES_MAX and (size := len(text.encode())) > TEXT_BYTES_MAX:
             raise InvalidRequestError(
-                f"{field.full_name} has {size} bytes, {text[:SHOWN]!r}...: the maximum is {TEXT_BYTES_MAX}"
+                f"{field.full_name} has {size} bytes, {text[:SHOWN_CHARS_MAX]!r}...: the maximum is {TEXT_BYTES_MAX}"
             )
 
 
@@ -78,8 +78,8 @@ def _fields(message: Message) -> Iterator[tuple[FieldDescriptor, Sequence[Any]]]
         values = value if field.is_repeated else (value,)
         yield field, values
         if kind is not None:
-            for each in values:
-                yield from _fields(each)
+            for item in values:
+                yield from _fields(item)
 
 
 def bounded(service: S, memory: RequestMemory) -> S:
@@ -121,9 +121,9 @@ def _without_cycles(method: Callable[[Any, Context], Awaitable[S]]) -> Callable[
 
 def _stream(method: Callable[[object, Any], Awaitable[None]]) -> Callable[[object, Context], Awaitable[None]]:
     async def call(requests: object, context: Context) -> None:
-        careful = ValidatingContext(context)
-        await method(requests, careful)
-        await careful.abort_if_refused()
+        validating_context = ValidatingContext(context)
+        await method(requests, validating_context)
+        await validating_context.abort_if_refused()
 
     return call
 
@@ -136,7 +136,7 @@ def _checked(
             await abort(context, request.refusal)
         try:
             check_entries(request)
-            await check_within(request)
+            await check_nested_limits(request)
             size = request.ByteSize()
             memory.take_or_refuse(size)
         except OttlaError as error:

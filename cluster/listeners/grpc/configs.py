@@ -50,7 +50,9 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
     ) -> pb.DescribeConfigsResponse:
         """Describe the settings of resources with their sources."""
         response = pb.DescribeConfigsResponse()
-        await self._admin.refresh_topics(each.name for each in request.resources if each.type == pb.RESOURCE_TYPE_TOPIC)
+        await self._admin.refresh_topics(
+            resource.name for resource in request.resources if resource.type == pb.RESOURCE_TYPE_TOPIC
+        )
         for resource in request.resources:
             response.resources.append(self._described(resource))
             # Each resource takes a third of a millisecond, and a cluster may have thousands.
@@ -63,8 +65,8 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
             changes = await map_in_pieces(request.changes, _change)
         except OttlaError as error:
             await abort(context, error)
-        wanted = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
-        reply = await self._change(wanted, replies.ConfigsAltered, context)
+        change = requests.AlterConfigs(changes=tuple(changes), validate_only=request.validate_only)
+        reply = await self._change(change, replies.ConfigsAltered, context)
         outcomes = zip(request.changes, reply.changes, strict=True)
         return pb.AlterConfigsResponse(resources=await map_in_pieces(outcomes, _altered))
 
@@ -73,14 +75,14 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
     ) -> pb.ListConfigResourcesResponse:
         """List the configurable resources of the requested types."""
         try:
-            found = [
+            resources = [
                 pb.ConfigResource(type=kind, name=name)
                 for kind in dict.fromkeys(request.types)
                 for name in self._admin.config_resources(_kind(kind))
             ]
         except OttlaError as error:
             await abort(context, error)
-        return pb.ListConfigResourcesResponse(resources=found)
+        return pb.ListConfigResourcesResponse(resources=resources)
 
     async def DescribeClientQuotas(
         self, request: pb.DescribeClientQuotasRequest, context: Context
@@ -88,10 +90,10 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
         """Describe the quotas that match a filter."""
         try:
             components = await map_in_pieces(request.components, _component)
-            found = self._quotas.describe(components, strict=request.strict)
+            quotas = self._quotas.describe(components, strict=request.strict)
         except OttlaError as error:
             await abort(context, error)
-        return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(found.items(), _quota))
+        return pb.DescribeClientQuotasResponse(quotas=await map_in_pieces(quotas.items(), _quota))
 
     async def AlterClientQuotas(
         self, request: pb.AlterClientQuotasRequest, context: Context
@@ -115,59 +117,61 @@ class GrpcConfigs(admin_pb2_grpc.AdminServiceServicer):
         assert isinstance(reply, kind), reply
         return reply
 
-    def _described(self, wanted: pb.ConfigResource) -> pb.DescribedConfigs:
+    def _described(self, resource: pb.ConfigResource) -> pb.DescribedConfigs:
         try:
-            found = self._admin.configs(_resource(wanted))
+            values = self._admin.configs(_resource(resource))
         except OttlaError as error:
-            return pb.DescribedConfigs(resource=wanted, error=to_proto(error))
-        return pb.DescribedConfigs(resource=wanted, entries=[_entry(value) for value in found])
+            return pb.DescribedConfigs(resource=resource, error=to_proto(error))
+        return pb.DescribedConfigs(resource=resource, entries=[_entry(value) for value in values])
 
 
-def _kind(wanted: "pb.ResourceType.ValueType") -> ResourceType:
-    kind = _RESOURCE_TYPES.get(wanted)
+def _kind(resource_type: "pb.ResourceType.ValueType") -> ResourceType:
+    kind = _RESOURCE_TYPES.get(resource_type)
     if kind is None:
-        names = ", ".join(pb.ResourceType.Name(each) for each in _RESOURCE_TYPES)
-        raise InvalidRequestError(f"unknown resource type {wanted}: this release supports {names}")
+        names = ", ".join(pb.ResourceType.Name(known) for known in _RESOURCE_TYPES)
+        raise InvalidRequestError(f"unknown resource type {resource_type}: this release supports {names}")
     return kind
 
 
-def _resource(wanted: pb.ConfigResource) -> ConfigResource:
-    return ConfigResource(_kind(wanted.type), wanted.name)
+def _resource(message: pb.ConfigResource) -> ConfigResource:
+    return ConfigResource(_kind(message.type), message.name)
 
 
-def _change(wanted: pb.ConfigChange) -> requests.ConfigChange:
-    return requests.ConfigChange(resource=_resource(wanted.resource), set=dict(wanted.set), unset=tuple(wanted.unset))
+def _change(message: pb.ConfigChange) -> requests.ConfigChange:
+    return requests.ConfigChange(
+        resource=_resource(message.resource), set=dict(message.set), unset=tuple(message.unset)
+    )
 
 
 def _altered(outcome: tuple[pb.ConfigChange, replies.AlteredConfig]) -> pb.AlteredConfigs:
-    change, found = outcome
-    return pb.AlteredConfigs(resource=change.resource, error=of_refusal(found.refusal))
+    change, altered = outcome
+    return pb.AlteredConfigs(resource=change.resource, error=of_refusal(altered.refusal))
 
 
-def _entry(found: EffectiveValue) -> pb.ConfigEntry:
+def _entry(setting: EffectiveValue) -> pb.ConfigEntry:
     return pb.ConfigEntry(
-        name=found.key,
-        value=found.value,
-        source=pb.ConfigSource.ValueType(found.source),
-        documentation=found.documentation,
-        read_only=found.read_only,
+        name=setting.key,
+        value=setting.value,
+        source=pb.ConfigSource.ValueType(setting.source),
+        documentation=setting.documentation,
+        read_only=setting.read_only,
         synonyms=[
-            pb.ConfigSynonym(name=each.key, value=each.value, source=pb.ConfigSource.ValueType(each.source))
-            for each in found.synonyms
+            pb.ConfigSynonym(name=synonym.key, value=synonym.value, source=pb.ConfigSource.ValueType(synonym.source))
+            for synonym in setting.synonyms
         ],
     )
 
 
-def _component(wanted: pb.ClientQuotaComponent) -> QuotaFilter:
-    match = _MATCHES.get(wanted.match)
+def _component(component: pb.ClientQuotaComponent) -> QuotaFilter:
+    match = _MATCHES.get(component.match)
     if match is None:
-        names = ", ".join(pb.QuotaMatch.Name(each) for each in _MATCHES)
-        raise InvalidRequestError(f"{wanted.kind}: unknown match {wanted.match}: this release supports {names}")
-    return QuotaFilter(wanted.kind, match, wanted.name if wanted.HasField("name") else None)
+        names = ", ".join(pb.QuotaMatch.Name(known) for known in _MATCHES)
+        raise InvalidRequestError(f"{component.kind}: unknown match {component.match}: this release supports {names}")
+    return QuotaFilter(component.kind, match, component.name if component.HasField("name") else None)
 
 
-def _quota(found: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQuota:
-    parts, rates = found
+def _quota(quota: tuple[QuotaEntity, Mapping[str, float]]) -> pb.ClientQuota:
+    parts, rates = quota
     entity = [pb.ClientQuotaPart(kind=part.kind, name=part.name) for part in parts]
     return pb.ClientQuota(entity=entity, rates=rates)
 

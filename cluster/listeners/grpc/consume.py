@@ -33,17 +33,17 @@ DEFAULT_BYTES = 4 << 20
 DEFAULT_RESPONSE_BYTES = 4_000_000
 RECORDS_MAX, BYTES_MAX, RESPONSE_BYTES_MAX = 100_000, 64 << 20, 64 << 20
 """Upper limits for the values that a client may request."""
-RECORDS_IN_ONE = 100
+MAX_RECORDS_PER_RESPONSE = 100
 """Maximum number of records in a response. It is small, so that a client that acknowledges whole responses already has
 the next one.
 """
-BYTES_IN_ONE = 512 << 10
+MAX_BYTES_PER_RESPONSE = 512 << 10
 """Maximum size of a response: a client that does not read keeps one in the node's memory. A longer record is sent
 alone.
 """
 KEEPALIVE_MS_MIN, KEEPALIVE_MS_MAX = 1000, 10_000
 """The limits of `keepalive_ms`. The longest is the default: proxies end calls that are idle for a minute."""
-KEEPALIVE_SHARE = 0.95
+KEEPALIVE_FRACTION = 0.95
 """A keepalive is due after this part of `keepalive_ms`, because timers are a little late."""
 MAX_KEEPALIVES_PER_STEP = 16
 """Maximum number of keepalives in a tick of 10 ms. Each takes 0.3 ms, which leaves half of the time to other work."""
@@ -75,7 +75,7 @@ class GrpcConsume:
         memory: int | None = None,
         unsent: SendBudget | None = None,
     ) -> None:
-        """memory: bytes that the process may use, None for no limit."""
+        """`memory` is the number of bytes that the process may use, or None for no limit."""
         self._consumers = consumers
         self._metadata_view = metadata_view
         self._authorizer = authorizer
@@ -83,18 +83,20 @@ class GrpcConsume:
         self._unsent = unsent or SendBudget()
         self._streams = StreamLimiter(memory)
         self._keepalive_timers = CoarseTimers(MAX_KEEPALIVES_PER_STEP)
-        self._ends = RoundLimiter()
+        self._leave_limiter = RoundLimiter()
 
     async def serve(self, caller: Caller, context: Context) -> None:
         """Serve until the client disconnects, has drained its stream, or sends an invalid request."""
         async with self._streams.slot(context, "Consume"):
             first: object = await context.read()
             try:
-                wanted = _subscription(first)
-                consumer = self._consumers.open(caller, await self._options(wanted, caller))
+                subscription = _subscription(first)
+                consumer = self._consumers.open(caller, await self._options(subscription, caller))
             except OttlaError as error:
                 await abort(context, error)
-            session = _ConsumeSession(consumer, wanted, context, self._keepalive_timers, self._ends, self._traffic)
+            session = _ConsumeSession(
+                consumer, subscription, context, self._keepalive_timers, self._leave_limiter, self._traffic
+            )
             try:
                 async with asyncio.TaskGroup() as tasks:
                     reading = tasks.create_task(session.read())
@@ -107,35 +109,37 @@ class GrpcConsume:
             if failure is not None:
                 await abort(context, failure)
 
-    async def _options(self, wanted: pb.Subscription, caller: Caller) -> ConsumerOptions:
+    async def _options(self, subscription: pb.Subscription, caller: Caller) -> ConsumerOptions:
         """Return the consumer's options. Raises InvalidRequestError, AuthorizationError, UnknownTopicError."""
-        check_entries(wanted)
+        check_entries(subscription)
         for name in ("max_outstanding_records", "max_outstanding_bytes", "max_response_bytes"):
-            if getattr(wanted, name) < 0:
+            if getattr(subscription, name) < 0:
                 raise InvalidRequestError(f"{name} is negative: omit it for the default")
-        if wanted.max_deliveries < 0:
+        if subscription.max_deliveries < 0:
             raise InvalidRequestError("max_deliveries is negative: omit it for no limit")
-        if wanted.keepalive_ms and not KEEPALIVE_MS_MIN <= wanted.keepalive_ms <= KEEPALIVE_MS_MAX:
+        if subscription.keepalive_ms and not KEEPALIVE_MS_MIN <= subscription.keepalive_ms <= KEEPALIVE_MS_MAX:
             raise InvalidRequestError(
-                f"keepalive_ms is {wanted.keepalive_ms}: use {KEEPALIVE_MS_MIN} to {KEEPALIVE_MS_MAX}, or omit it"
+                f"keepalive_ms is {subscription.keepalive_ms}: use {KEEPALIVE_MS_MIN} to {KEEPALIVE_MS_MAX}, or omit it"
             )
-        if wanted.start not in pb.StartPosition.values() or wanted.order not in pb.DeliveryOrder.values():
+        if subscription.start not in pb.StartPosition.values() or subscription.order not in pb.DeliveryOrder.values():
             raise InvalidRequestError("unknown start or order: this release does not support it")
-        topics = tuple(dict.fromkeys(wanted.topics))
-        if bool(topics) is bool(wanted.topic_pattern):
+        topics = tuple(dict.fromkeys(subscription.topics))
+        if bool(topics) is bool(subscription.topic_pattern):
             raise InvalidRequestError("a subscription needs either topics or a topic_pattern")
-        check_group(wanted.group)
-        rights = ConsumerRights(self._authorizer, self._metadata_view, caller, "Consume", wanted.group)
-        await check_topics(self._metadata_view, rights, topics, wanted.topic_pattern)
+        check_group(subscription.group)
+        rights = ConsumerRights(self._authorizer, self._metadata_view, caller, "Consume", subscription.group)
+        await check_topics(self._metadata_view, rights, topics, subscription.topic_pattern)
         return ConsumerOptions(
-            GroupSubscription(wanted.group, topics, wanted.topic_pattern, wanted.instance_id or None, REBALANCE_MS),
-            latest=wanted.start == pb.START_POSITION_LATEST,
-            by_key=wanted.order == pb.DELIVERY_ORDER_UNSPECIFIED,
-            max_records=min(wanted.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
-            max_bytes=min(wanted.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
-            max_deliveries=wanted.max_deliveries,
-            priorities=checked_priorities(wanted.priorities, topics),
-            dead_letter_expired=wanted.dead_letter_expired,
+            GroupSubscription(
+                subscription.group, topics, subscription.topic_pattern, subscription.instance_id or None, REBALANCE_MS
+            ),
+            latest=subscription.start == pb.START_POSITION_LATEST,
+            by_key=subscription.order == pb.DELIVERY_ORDER_UNSPECIFIED,
+            max_records=min(subscription.max_outstanding_records or DEFAULT_RECORDS, RECORDS_MAX),
+            max_bytes=min(subscription.max_outstanding_bytes or DEFAULT_BYTES, BYTES_MAX),
+            max_deliveries=subscription.max_deliveries,
+            priorities=checked_priorities(subscription.priorities, topics),
+            dead_letter_expired=subscription.dead_letter_expired,
         )
 
 
@@ -145,29 +149,28 @@ class _ConsumeSession:
     def __init__(
         self,
         consumer: HostedConsumer,
-        wanted: pb.Subscription,
+        subscription: pb.Subscription,
         context: Context,
         keepalive_timers: CoarseTimers,
-        ends: RoundLimiter,
+        leave_limiter: RoundLimiter,
         traffic: TrafficCounters,
     ) -> None:
-        """ends: limits how many consumers leave at once."""
         self._consumer = consumer
         self._context = context
-        self._text = wanted.text
-        self._sends_assignments = wanted.show_assignments
-        self._max_bytes = min(wanted.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
+        self._text = subscription.text
+        self._sends_assignments = subscription.show_assignments
+        self._max_bytes = min(subscription.max_response_bytes or DEFAULT_RESPONSE_BYTES, RESPONSE_BYTES_MAX)
         self._now_s = asyncio.get_running_loop().time
         self._sent_s = self._now_s()
         self._keepalive_timers = keepalive_timers
-        self._ends = ends
+        self._leave_limiter = leave_limiter
         self._traffic = traffic
-        self._keepalive_s = KEEPALIVE_SHARE * (wanted.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
+        self._keepalive_s = KEEPALIVE_FRACTION * (subscription.keepalive_ms or KEEPALIVE_MS_MAX) / 1000
         self._keepalive = keepalive_timers.add(self, self._sent_s, self._keepalive_s)
         self._keepalive_due = False
         self._sent_assignments = 0
         self._sent_leaving = False
-        self._max_deliveries = wanted.max_deliveries
+        self._max_deliveries = subscription.max_deliveries
 
     async def read(self) -> None:
         """Process requests until the client half-closes the stream or sends an invalid one."""
@@ -256,7 +259,7 @@ class _ConsumeSession:
         Consumers with partitions do not wait, because other members need the partitions.
         """
         if not self._consumer.partitions.claimed:
-            await self._ends.acquire()
+            await self._leave_limiter.acquire()
 
     def on_timeout(self) -> None:
         """Send a keepalive if the stream has been idle, and set the next timer.
@@ -288,7 +291,7 @@ class _ConsumeSession:
         """Return the next response, or None if there is nothing to send."""
         consumer = self._consumer
         response = pb.ConsumeResponse()
-        while records := consumer.take_records(min(self._max_bytes, BYTES_IN_ONE), RECORDS_IN_ONE):
+        while records := consumer.take_records(min(self._max_bytes, MAX_BYTES_PER_RESPONSE), MAX_RECORDS_PER_RESPONSE):
             for record in records:
                 put(response.records.add(), record, text=self._text)
             if len(records) > 1 or response.ByteSize() <= self._max_bytes:

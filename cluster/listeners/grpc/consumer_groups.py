@@ -18,7 +18,7 @@ from ottla.wire.messages.consumer_group_heartbeat import (
 )
 
 UNKNOWN = -1
-HEARTBEATS_A_SESSION = 3
+MIN_HEARTBEATS_PER_SESSION = 3
 """The minimum number of heartbeats per session. With fewer, one lost heartbeat could cost a member its partitions."""
 
 
@@ -27,9 +27,9 @@ def own_times(request: pb.ConsumerGroupHeartbeatRequest) -> ConsumerTimes | None
     session_ms = request.session_timeout_ms
     if not session_ms:
         return None
-    longest_ms = max(session_ms // HEARTBEATS_A_SESSION, 1)
-    wanted_ms = request.heartbeat_interval_ms
-    return ConsumerTimes(session_ms, min(wanted_ms, longest_ms) if wanted_ms > 0 else longest_ms)
+    max_interval_ms = max(session_ms // MIN_HEARTBEATS_PER_SESSION, 1)
+    interval_ms = request.heartbeat_interval_ms
+    return ConsumerTimes(session_ms, min(interval_ms, max_interval_ms) if interval_ms > 0 else max_interval_ms)
 
 
 def heartbeat_request(request: pb.ConsumerGroupHeartbeatRequest, image: MetadataImage) -> ConsumerGroupHeartbeatRequest:
@@ -49,24 +49,24 @@ def heartbeat_request(request: pb.ConsumerGroupHeartbeatRequest, image: Metadata
 
 
 def _owned(owned: Iterable[pb.AssignedTopic], image: MetadataImage) -> Iterator[TopicPartitions]:
-    for each in owned:
-        topic = image.topics_by_name.get(each.topic)
+    for assigned in owned:
+        topic = image.topics_by_name.get(assigned.topic)
         if topic is not None:
-            yield TopicPartitions(topic_id=topic.topic_id, partitions=tuple(each.partitions))
+            yield TopicPartitions(topic_id=topic.topic_id, partitions=tuple(assigned.partitions))
 
 
 def heartbeat_response(
-    answer: ConsumerGroupHeartbeatResponse, image: MetadataImage
+    kafka_response: ConsumerGroupHeartbeatResponse, image: MetadataImage
 ) -> pb.ConsumerGroupHeartbeatResponse:
     """Convert Kafka's response to ottla.v1."""
     response = pb.ConsumerGroupHeartbeatResponse(
-        member_epoch=answer.member_epoch, heartbeat_interval_ms=answer.heartbeat_interval_ms
+        member_epoch=kafka_response.member_epoch, heartbeat_interval_ms=kafka_response.heartbeat_interval_ms
     )
-    if answer.assignment is not None:
-        for each in answer.assignment.topic_partitions:
-            topic = None if each.topic_id is None else image.topics_by_id.get(each.topic_id)
+    if kafka_response.assignment is not None:
+        for assigned in kafka_response.assignment.topic_partitions:
+            topic = None if assigned.topic_id is None else image.topics_by_id.get(assigned.topic_id)
             if topic is not None:
-                response.assignment.add(topic=topic.name, partitions=each.partitions)
+                response.assignment.add(topic=topic.name, partitions=assigned.partitions)
     return response
 
 
@@ -81,7 +81,7 @@ def described_consumer(group: ConsumerGroupView, image: MetadataImage) -> pb.Des
         state_since_ms=UNKNOWN,
         group_epoch=group.epoch,
         assignment_epoch=group.assignment_epoch,
-        members=[_member(each, image) for each in group.members],
+        members=[_member(member, image) for member in group.members],
     )
 
 

@@ -52,9 +52,9 @@ _STATUS = {
 
 def status_code(error: OttlaError) -> grpc.StatusCode:
     """Return the matching gRPC status: UNAVAILABLE for retriable errors, INVALID_ARGUMENT for errors of the caller."""
-    found = _STATUS.get(error.code)
-    if found is not None:
-        return found
+    status = _STATUS.get(error.code)
+    if status is not None:
+        return status
     if error.retriable:
         return grpc.StatusCode.UNAVAILABLE
     if error.code == ErrorCode.UNKNOWN_SERVER_ERROR:
@@ -78,15 +78,15 @@ def of_refusal(refusal: Refusal | None) -> pb.Error | None:
     return None if refusal is None else to_proto(refusal.to_error())
 
 
-def of_code(code: int, what: str) -> pb.Error | None:
-    """Return the error for a Kafka error code; None for no error. `what` names the refused item."""
+def of_code(code: int, subject: str) -> pb.Error | None:
+    """Return the error for a Kafka error code; None for no error. `subject` names the refused item."""
     if not code:
         return None
-    refusal = ErrorCode(code)
-    retriable = refusal in _RETRIABLE_CODES
+    error_code = ErrorCode(code)
+    retriable = error_code in _RETRIABLE_CODES
     return pb.Error(
-        code=pb.ErrorCode.ValueType(max(refusal.value, 0)),
-        message=f"{what}: {_SENTENCES.get(refusal, 'refused')}",
+        code=pb.ErrorCode.ValueType(max(error_code.value, 0)),
+        message=f"{subject}: {_MESSAGES.get(error_code, 'refused')}",
         retriable=retriable,
         retry_after_ms=OttlaError.retry_after_ms if retriable else 0,
     )
@@ -103,7 +103,7 @@ _RETRIABLE_CODES = frozenset(
         ErrorCode.UNSTABLE_OFFSET_COMMIT,
     }
 )
-_SENTENCES = {
+_MESSAGES = {
     ErrorCode.UNKNOWN_TOPIC_OR_PARTITION: "there is no such partition",
     ErrorCode.GROUP_AUTHORIZATION_FAILED: "no ACL allows this for the group",
     ErrorCode.OFFSET_METADATA_TOO_LARGE: "the offset's metadata is longer than offset.metadata.max.bytes",
@@ -150,9 +150,9 @@ async def or_abort(work: Awaitable[T], context: "grpc.aio.ServicerContext[typing
 
 
 def _duration(milliseconds: int) -> Duration:
-    found = Duration()
-    found.FromMilliseconds(milliseconds)
-    return found
+    duration = Duration()
+    duration.FromMilliseconds(milliseconds)
+    return duration
 
 
 def _pack(message: ErrorInfo | RetryInfo) -> Any:

@@ -32,7 +32,8 @@ _ISOLATIONS = {
 class GrpcFetch:
     """Serves reads over gRPC, as single responses or as a stream.
 
-    memory: bytes that the process may use, None for no limit. Each response temporarily exists in two to three copies.
+    A response temporarily exists in two to three copies, so its size is limited by `memory`: the number of bytes that
+    the process may use, or None for no limit.
     """
 
     def __init__(
@@ -48,7 +49,7 @@ class GrpcFetch:
         self.stream_limiter = StreamLimiter(memory)
         """Limits the number of StreamFetch calls."""
 
-    async def one(
+    async def fetch(
         self, caller: Caller, request: pb.FetchRequest, time_left_s: float | None, reservation: Reservation
     ) -> pb.FetchResponse:
         """Read once, waiting for `min_bytes` up to `max_wait_ms` and the call's deadline. Raises InvalidRequestError,
@@ -60,33 +61,33 @@ class GrpcFetch:
         wait_s = min(request.max_wait_ms / 1000, MAX_WAIT_S)
         if time_left_s is not None:
             wait_s = min(wait_s, time_left_s * 0.9)
-        asked = await map_in_pieces(request.partitions, fetch_from)
-        room = min(request.max_bytes or DEFAULT_FETCH_BYTES, self.max_response_bytes)
+        positions = await map_in_pieces(request.partitions, fetch_from)
+        max_bytes = min(request.max_bytes or DEFAULT_FETCH_BYTES, self.max_response_bytes)
         results = await self.handler.fetch(
             caller,
-            asked,
+            positions,
             max_wait_s=wait_s,
             min_bytes=max(request.min_bytes, 1),
-            max_bytes=room,
+            max_bytes=max_bytes,
             reservation=reservation,
             counted=False,
             reader=FetchClient(isolation=isolation_of(request.isolation_level)),
         )
         if any(len(result.batches) for result in results):
             # Plain records may be much larger than their batches.
-            room = min(room, reservation.room_bytes)
-            reservation.resize_or_refuse(room)
+            max_bytes = min(max_bytes, reservation.room_bytes)
+            reservation.resize_or_refuse(max_bytes)
         response = pb.FetchResponse()
-        answer = FetchAnswer(request.form, room, max(request.max_bytes, DEFAULT_MESSAGE_BYTES))
+        state = FetchResponseState(request.form, max_bytes, max(request.max_bytes, DEFAULT_MESSAGE_BYTES))
         yield_budget = YieldBudget()
-        for each, result in zip(asked, results, strict=True):
+        for position, result in zip(positions, results, strict=True):
             await yield_budget.pause()
-            await self.put(response.partitions.add(), each, result, answer)
-        reservation.resize(answer.spent)
+            await self.put(response.partitions.add(), position, result, state)
+        reservation.resize(state.spent)
         return response
 
     async def put(
-        self, message: pb.PartitionFetched, asked: FetchPosition, result: Fetched, answer: "FetchAnswer"
+        self, message: pb.PartitionFetched, position: FetchPosition, result: Fetched, state: "FetchResponseState"
     ) -> None:
         """Add one partition's result to a response. Plain records begin at the requested offset and end where the
         response is full; `next_offset` follows the last one. Raises RecordExceedsFetchLimitError.
@@ -96,15 +97,15 @@ class GrpcFetch:
         message.high_watermark = result.high_watermark
         message.last_stable_offset = result.last_stable_offset
         message.log_start_offset = result.log_start_offset
-        message.next_offset = result.next_offset if result.error is None else asked.offset
-        message.subscription_id = asked.subscription_id
+        message.next_offset = result.next_offset if result.error is None else position.offset
+        message.subscription_id = position.subscription_id
         size = 0
         if result.error is not None:
             message.error.CopyFrom(self._errors.to_proto(result.error))
-        elif len(result.batches) and answer.form == pb.RECORD_FORM_PLAIN:
-            left = answer.max_bytes - answer.spent - PARTITION_OVERHEAD
-            room = ResponseBudget(min(left, asked.max_bytes), not answer.spent, answer.record_bytes)
-            size = await self._plain.fill(message, asked, result, room)
+        elif len(result.batches) and state.form == pb.RECORD_FORM_PLAIN:
+            left = state.max_bytes - state.spent - PARTITION_OVERHEAD
+            budget = ResponseBudget(min(left, position.max_bytes), not state.spent, state.record_bytes)
+            size = await self._plain.fill(message, position, result, budget)
         elif len(result.batches):
             message.batches = bytes(result.batches)
             size = len(result.batches)
@@ -113,17 +114,19 @@ class GrpcFetch:
                 message.aborted_transactions.add(
                     producer_id=producer_id, first_offset=first_offset, last_offset=last_offset
                 )
-        answer.spent += size
-        self.handler.answered(asked, result._replace(next_offset=message.next_offset), size)
+        state.spent += size
+        self.handler.answered(position, result._replace(next_offset=message.next_offset), size)
 
 
-class FetchAnswer(msgspec.Struct):
-    """A response under construction. record_bytes: the maximum size of a record that is sent alone."""
+class FetchResponseState(msgspec.Struct):
+    """The limits of a response under construction, and how much of them it has used."""
 
     form: "pb.RecordForm.ValueType"
     max_bytes: int
     record_bytes: int
+    """The maximum size of a record that is sent alone."""
     spent: int = 0
+    """The size of the records added so far."""
 
 
 def check_not_negative(name: str, value: int) -> None:

@@ -103,11 +103,11 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
             replaces_static=True,
         )
         try:
-            wanted = heartbeat_request(request, self._metadata.image)
-            answer = await self._groups.consumer_heartbeat(caller, wanted, member)
+            kafka_request = heartbeat_request(request, self._metadata.image)
+            kafka_response = await self._groups.consumer_heartbeat(caller, kafka_request, member)
         except OttlaError as error:
             return pb.ConsumerGroupHeartbeatResponse(error=to_proto(error))
-        return heartbeat_response(answer, self._metadata.image)
+        return heartbeat_response(kafka_response, self._metadata.image)
 
     async def WatchMember(self, request: pb.WatchMemberRequest, context: Context) -> None:  # type: ignore[override]
         """Ask the member for a heartbeat whenever its assignment changes, and detect its disconnection."""
@@ -128,16 +128,16 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         """Remove members from a group."""
         if not request.members:
             return pb.LeaveGroupResponse()
-        wanted = LeaveGroupRequest(
+        kafka_request = LeaveGroupRequest(
             group_id=request.group_id, members=tuple(await map_in_pieces(request.members, _identity))
         )
         try:
-            left = await self._groups.leave(self._caller(context), wanted)
+            kafka_response = await self._groups.leave(self._caller(context), kafka_request)
         except OttlaError as error:
             return pb.LeaveGroupResponse(error=to_proto(error))
         return pb.LeaveGroupResponse(
-            error=of_code(left.error_code, f"group {request.group_id}"),
-            members=await map_in_pieces(left.members, _left),
+            error=of_code(kafka_response.error_code, f"group {request.group_id}"),
+            members=await map_in_pieces(kafka_response.members, _left),
         )
 
     async def CommitOffsets(self, request: pb.CommitOffsetsRequest, context: Context) -> pb.CommitOffsetsResponse:
@@ -154,7 +154,7 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
                 ),
                 ProducerIdAndEpoch(producer.producer_id, producer.producer_epoch),
             )
-        answer = await self._groups.commit(
+        kafka_response = await self._groups.commit(
             caller,
             OffsetCommitRequest(
                 group_id=request.group_id,
@@ -167,28 +167,30 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         )
         response = pb.CommitOffsetsResponse()
         yield_budget = YieldBudget()
-        for topic in answer.topics:
-            for each in topic.partitions:
+        for topic in kafka_response.topics:
+            for partition in topic.partitions:
                 await yield_budget.pause()
                 response.offsets.add(
                     topic=topic.name,
-                    partition=each.partition_index,
-                    error=of_code(each.error_code, f"{topic.name}-{each.partition_index} in group {request.group_id}"),
+                    partition=partition.partition_index,
+                    error=of_code(
+                        partition.error_code, f"{topic.name}-{partition.partition_index} in group {request.group_id}"
+                    ),
                 )
         return response
 
     async def FetchOffsets(self, request: pb.FetchOffsetsRequest, context: Context) -> pb.FetchOffsetsResponse:
         """Return the committed offsets of a group."""
-        wanted = None if request.all else await map_in_pieces(request.partitions, _partition)
+        partitions = None if request.all else await map_in_pieces(request.partitions, _partition)
         await self._groups.confirm_coordinators()
         try:
-            found = self._groups.positions(
-                self._caller(context), request.group_id, wanted, require_stable=request.require_stable
+            offsets = self._groups.positions(
+                self._caller(context), request.group_id, partitions, require_stable=request.require_stable
             )
-            check_stable(request.group_id, found)
+            check_stable(request.group_id, offsets)
         except OttlaError as error:
             return pb.FetchOffsetsResponse(error=to_proto(error))
-        return pb.FetchOffsetsResponse(offsets=await map_in_pieces(found.items(), _committed))
+        return pb.FetchOffsetsResponse(offsets=await map_in_pieces(offsets.items(), _committed))
 
     async def DeleteOffsets(self, request: pb.DeleteOffsetsRequest, context: Context) -> pb.DeleteOffsetsResponse:
         """Delete committed offsets and return the outcome for each partition."""
@@ -203,18 +205,18 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
     async def ListGroups(self, request: pb.ListGroupsRequest, _context: Context) -> pb.ListGroupsResponse:
         """List the groups that this node coordinates, filtered by state and type."""
         try:
-            found = self._groups.list_all()
+            groups = self._groups.list_all()
         except OttlaError as error:
             return pb.ListGroupsResponse(error=to_proto(error))
-        states = {each.lower() for each in request.states}
-        types = {each.lower() for each in request.types}
+        states = {state.lower() for state in request.states}
+        types = {group_type.lower() for group_type in request.types}
         return pb.ListGroupsResponse(
             groups=[
                 pb.ListedGroup(
-                    group_id=each.group_id, protocol_type=each.protocol_type, state=each.state, type=each.group_type
+                    group_id=group.group_id, protocol_type=group.protocol_type, state=group.state, type=group.group_type
                 )
-                for each in found
-                if (not states or each.state.lower() in states) and (not types or each.group_type.lower() in types)
+                for group in groups
+                if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types)
             ]
         )
 
@@ -225,11 +227,11 @@ class GrpcGroups(groups_pb2_grpc.GroupServiceServicer):
         for group_id in request.group_ids:
             await yield_budget.pause()
             try:
-                found = self._groups.describe_any(self._caller(context), group_id)
-                if isinstance(found, ConsumerGroupView):
-                    response.groups.append(described_consumer(found, self._metadata.image))
+                group = self._groups.describe_any(self._caller(context), group_id)
+                if isinstance(group, ConsumerGroupView):
+                    response.groups.append(described_consumer(group, self._metadata.image))
                 else:
-                    response.groups.append(_described(found))
+                    response.groups.append(_described(group))
             except OttlaError as error:
                 response.groups.add(group_id=group_id, error=to_proto(error))
         return response
@@ -256,14 +258,14 @@ def _instance(message: _Static) -> str | None:
 async def _to_commit(offsets: Iterable[pb.OffsetToCommit]) -> tuple[OffsetCommitRequestTopic, ...]:
     topics: dict[str, list[OffsetCommitRequestPartition]] = {}
     yield_budget = YieldBudget()
-    for each in offsets:
+    for offset in offsets:
         await yield_budget.pause()
-        topics.setdefault(each.topic, []).append(
+        topics.setdefault(offset.topic, []).append(
             OffsetCommitRequestPartition(
-                partition_index=each.partition,
-                committed_offset=each.offset,
-                committed_leader_epoch=each.leader_epoch if each.HasField("leader_epoch") else -1,
-                committed_metadata=each.metadata,
+                partition_index=offset.partition,
+                committed_offset=offset.offset,
+                committed_leader_epoch=offset.leader_epoch if offset.HasField("leader_epoch") else -1,
+                committed_metadata=offset.metadata,
             )
         )
     return tuple(
@@ -275,30 +277,30 @@ def _identity(member: pb.LeavingMember) -> MemberIdentity:
     return MemberIdentity(member_id=member.member_id, group_instance_id=_instance(member))
 
 
-def _left(found: MemberResponse) -> pb.LeftMember:
+def _left(member: MemberResponse) -> pb.LeftMember:
     return pb.LeftMember(
-        member_id=found.member_id,
-        group_instance_id=found.group_instance_id,
-        error=of_code(found.error_code, f"member {found.member_id or found.group_instance_id!r}"),
+        member_id=member.member_id,
+        group_instance_id=member.group_instance_id,
+        error=of_code(member.error_code, f"member {member.member_id or member.group_instance_id!r}"),
     )
 
 
-def _partition(asked: common_pb2.TopicPartition) -> OffsetPartition:
-    return OffsetPartition(asked.topic, asked.partition)
+def _partition(message: common_pb2.TopicPartition) -> OffsetPartition:
+    return OffsetPartition(message.topic, message.partition)
 
 
 def _deleted(outcome: tuple[OffsetPartition, OttlaError | None]) -> pb.OffsetDeleted:
-    where, refusal = outcome
+    partition, refusal = outcome
     return pb.OffsetDeleted(
-        topic=where.topic, partition=where.partition, error=None if refusal is None else to_proto(refusal)
+        topic=partition.topic, partition=partition.partition, error=None if refusal is None else to_proto(refusal)
     )
 
 
-def _committed(found: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOffset:
-    where, position = found
+def _committed(entry: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOffset:
+    partition, position = entry
     return pb.CommittedOffset(
-        topic=where.topic,
-        partition=where.partition,
+        topic=partition.topic,
+        partition=partition.partition,
         offset=position.offset,
         leader_epoch=position.leader_epoch,
         metadata=position.metadata,
@@ -306,24 +308,24 @@ def _committed(found: tuple[OffsetPartition, CommittedOffset]) -> pb.CommittedOf
     )
 
 
-def _described(found: GroupView) -> pb.DescribedGroup:
+def _described(group: GroupView) -> pb.DescribedGroup:
     return pb.DescribedGroup(
-        group_id=found.group_id,
-        state=found.state,
-        type=found.group_type,
-        protocol_type=found.protocol_type,
-        protocol_name=found.protocol,
-        state_since_ms=found.since_wall_ms,
+        group_id=group.group_id,
+        state=group.state,
+        type=group.group_type,
+        protocol_type=group.protocol_type,
+        protocol_name=group.protocol,
+        state_since_ms=group.since_wall_ms,
         members=[
             pb.DescribedMember(
-                member_id=each.member_id,
-                group_instance_id=each.instance_id,
-                client_id=each.client_id,
-                host=each.host,
-                metadata=each.metadata,
-                assignment=each.assignment,
+                member_id=member.member_id,
+                group_instance_id=member.instance_id,
+                client_id=member.client_id,
+                host=member.host,
+                metadata=member.metadata,
+                assignment=member.assignment,
                 type=CLASSIC,
             )
-            for each in found.members
+            for member in group.members
         ],
     )

@@ -43,7 +43,7 @@ def check_json(body: Body) -> None:
 def check_proto(body: Body, kind: type[Message]) -> None:
     """Raise TooManyItemsError if a protobuf body has too many items, and InvalidRequestError if it is malformed."""
     descriptor = cast("Descriptor", kind.DESCRIPTOR)
-    if sum(map(body.count, _marks(descriptor))) <= FIELDS_MAX:
+    if sum(map(body.count, _tag_bytes(descriptor))) <= FIELDS_MAX:
         # Each item begins with one of these bytes. Counting every field would cost more than decoding the message.
         return
     try:
@@ -53,9 +53,9 @@ def check_proto(body: Body, kind: type[Message]) -> None:
 
 
 @cache
-def _marks(kind: Descriptor) -> frozenset[bytes]:
+def _tag_bytes(kind: Descriptor) -> frozenset[bytes]:
     """Return the first bytes of all fields that are repeated or contain messages."""
-    found: set[bytes] = set()
+    marks: set[bytes] = set()
     kinds, seen = [kind], {kind}
     while kinds:
         for field in kinds.pop().fields:
@@ -67,47 +67,47 @@ def _marks(kind: Descriptor) -> frozenset[bytes]:
                 # Tags of fields up to number 15 have one byte; for longer tags, comparing the first byte is enough.
                 wires = (WITH_LENGTH, VARINT, EIGHT_BYTES, FOUR_BYTES)
                 tags = (field.number << 3 | wire for wire in wires[: 1 if inner else 4])
-                found.update(bytes((tag & 127 | (128 if tag > 127 else 0),)) for tag in tags)
-    return frozenset(found)
+                marks.update(bytes((tag & 127 | (128 if tag > 127 else 0),)) for tag in tags)
+    return frozenset(marks)
 
 
-def _count(body: Body, at: int, end: int, kind: Descriptor, left: int) -> int:
+def _count(body: Body, position: int, end: int, kind: Descriptor, left: int) -> int:
     """Count the fields between two positions. Returns how many more are allowed. Raises IndexError if a field is
     truncated.
     """
-    while at < end:
+    while position < end:
         if not left:
             raise _too_many(FIELDS_MAX)
         left -= 1
-        tag, at = _varint(body, at)
+        tag, position = _varint(body, position)
         wire = tag & 7
         if wire == VARINT:
-            _, at = _varint(body, at)
+            _, position = _varint(body, position)
         elif wire == WITH_LENGTH:
-            size, at = _varint(body, at)
-            if size > end - at:
+            size, position = _varint(body, position)
+            if size > end - position:
                 raise IndexError
             field = kind.fields_by_number.get(tag >> 3)
             if field is not None and field.message_type is not None:
-                left = _count(body, at, at + size, field.message_type, left)
-            at += size
+                left = _count(body, position, position + size, field.message_type, left)
+            position += size
         elif wire in (EIGHT_BYTES, FOUR_BYTES):
-            at += 8 if wire == EIGHT_BYTES else 4
+            position += 8 if wire == EIGHT_BYTES else 4
         elif wire not in (GROUP, GROUP_END):
             raise IndexError
     return left
 
 
-def _varint(body: Body, at: int) -> tuple[int, int]:
+def _varint(body: Body, position: int) -> tuple[int, int]:
     """Return a number and the position after it."""
-    found = 0
+    value = 0
     for shift in range(VARINT_MAX):
-        byte = body[at + shift]
-        found |= (byte & 127) << 7 * shift
+        byte = body[position + shift]
+        value |= (byte & 127) << 7 * shift
         if byte < 128:
-            return found, at + shift + 1
+            return value, position + shift + 1
     raise IndexError
 
 
-def _too_many(most: int) -> TooManyItemsError:
-    return TooManyItemsError(f"the request has more than {most} values: split it into several requests")
+def _too_many(limit: int) -> TooManyItemsError:
+    return TooManyItemsError(f"the request has more than {limit} values: split it into several requests")

@@ -58,7 +58,7 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
 
     async def Produce(self, request: pb.ProduceRequest, context: Context) -> pb.ProduceResponse:
         """Append the records of one request."""
-        return await self._produce.one(self._caller(context), request, context.time_remaining())
+        return await self._produce.produce(self._caller(context), request, context.time_remaining())
 
     # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamProduce(self, _requests: object, context: Context) -> None:  # type: ignore[override]
@@ -69,7 +69,7 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
         """Read records with one long poll."""
         caller = self._caller(context)
         reservation = self._fetch.unsent.reserve(caller.principal, context.peer()).release_after_task()
-        return await or_abort(self._fetch.one(caller, request, context.time_remaining(), reservation), context)
+        return await or_abort(self._fetch.fetch(caller, request, context.time_remaining(), reservation), context)
 
     async def StreamFetch(self, _requests: object, context: Context) -> None:  # type: ignore[override]
         """Send the records of subscribed partitions continuously."""
@@ -88,16 +88,16 @@ class GrpcLog(log_pb2_grpc.LogServiceServicer):
         caller = self._caller(context)
         for query in request.queries:
             await yield_budget.pause()
-            found = await self._offsets.find(
+            result = await self._offsets.find(
                 caller, query.topic, query.partition, _SPECS.get(query.spec), query.timestamp_ms, isolation
             )
             response.offsets.add(
                 topic=query.topic,
                 partition=query.partition,
-                error=None if found.error is None else self._errors.to_proto(found.error),
-                offset=found.offset,
-                timestamp_ms=found.timestamp_ms,
-                leader_epoch=found.leader_epoch,
+                error=None if result.error is None else self._errors.to_proto(result.error),
+                offset=result.offset,
+                timestamp_ms=result.timestamp_ms,
+                leader_epoch=result.leader_epoch,
             )
         return response
 

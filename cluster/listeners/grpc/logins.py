@@ -39,7 +39,7 @@ class AuthenticatingServer:
 
     def add_generic_rpc_handlers(self, handlers: Sequence[grpc.GenericRpcHandler]) -> None:
         """Register services."""
-        self._server.add_generic_rpc_handlers([_ProtectedService(each, self._logins) for each in handlers])
+        self._server.add_generic_rpc_handlers([_ProtectedService(handler, self._logins) for handler in handlers])
 
     def add_registered_method_handlers(self, _service: str, _handlers: Mapping[str, Any]) -> None:
         """Do nothing: generated code also passes the same handlers to `add_generic_rpc_handlers`."""
@@ -73,11 +73,11 @@ class _ProtectedService(grpc.GenericRpcHandler):
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
         name = handler_call_details.method
-        if name not in self._methods and (found := self._service.service(handler_call_details)) is not None:
-            method = _ProtectedMethod(found, self._logins)
-            streams = found.response_streaming
+        if name not in self._methods and (handler := self._service.service(handler_call_details)) is not None:
+            method = _ProtectedMethod(handler, self._logins)
+            streams = handler.response_streaming
             wrap: Any = grpc.stream_stream_rpc_method_handler if streams else grpc.stream_unary_rpc_method_handler
-            self._methods[name] = wrap(method.serve_call, found.request_deserializer, found.response_serializer)
+            self._methods[name] = wrap(method.serve_call, handler.request_deserializer, handler.response_serializer)
         return self._methods.get(name)
 
 
@@ -111,10 +111,10 @@ class _ProtectedMethod:
         request = requests if self._reads_stream else await context.read()
         if request is grpc.aio.EOF:
             await abort(context, InvalidRequestError("the call has ended without its request"))
-        answer = self._method(request, context)
-        if not inspect.isasyncgen(answer):
-            return await answer
-        async for response in answer:
+        result = self._method(request, context)
+        if not inspect.isasyncgen(result):
+            return await result
+        async for response in result:
             await context.write(response)
         return None
 
@@ -140,26 +140,26 @@ class _CancellableStream:
     """Cancels the handler of a stream when its session ends."""
 
     def __init__(self) -> None:
-        self._limit: asyncio.Timeout | None = None
+        self._timeout: asyncio.Timeout | None = None
         self.reason = ""
 
     async def run_until_ended(self, work: Awaitable[object]) -> None:
         try:
-            async with asyncio.timeout(None) as self._limit:
+            async with asyncio.timeout(None) as self._timeout:
                 await work
         except TimeoutError:
             if not self.reason:
                 raise
         finally:
-            self._limit = None
+            self._timeout = None
 
     def expire_session(self) -> None:
         self.end_session(EXPIRED)
 
     def end_session(self, reason: str) -> None:
-        if self._limit is not None:
+        if self._timeout is not None:
             self.reason = reason
-            self._limit.reschedule(0)
+            self._timeout.reschedule(0)
 
 
 class AnonymousHealth:
@@ -191,10 +191,10 @@ class AnonymousHealth:
             await context.abort(grpc.StatusCode.UNIMPLEMENTED, reason)
         self._watchers += 1
         try:
-            told = None
+            last_state = None
             while True:
-                if (state := await self._check(requests, context)) != told:
-                    await context.write(told := state)
+                if (state := await self._check(requests, context)) != last_state:
+                    await context.write(last_state := state)
                 await asyncio.sleep(WATCH_PAUSE_S)
         finally:
             self._watchers -= 1

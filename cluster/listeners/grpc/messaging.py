@@ -48,23 +48,23 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     async def Publish(self, request: pb.PublishRequest, context: Context) -> pb.PublishResponse:
         """Publish the records of one request."""
         caller = caller_of(context, self._listener)
-        answer = self._publish.one(caller, request, context.time_remaining())
-        return await self._calls.serve(or_abort(answer, context), context)
+        work = self._publish.publish(caller, request, context.time_remaining())
+        return await self._calls.serve(or_abort(work, context), context)
 
     async def PublishAtomic(self, request: pb.PublishAtomicRequest, context: Context) -> pb.PublishAtomicResponse:
         """Publish the records of one request in a transaction."""
         if self._lease.has_lost_cluster:
             # A transaction that this node cannot complete would hold up the readers of its partitions.
             await abort(context, NotServingError("this node has no lease from its cluster: try another one"))
-        answer = self._atomic.one(caller_of(context, self._listener), request, context.time_remaining())
-        return await self._calls.serve(or_abort(answer, context), context)
+        work = self._atomic.publish(caller_of(context, self._listener), request, context.time_remaining())
+        return await self._calls.serve(or_abort(work, context), context)
 
     # Streams use the read/write API of grpc.aio, which the generated stubs do not declare.
     async def StreamPublish(self, _requests: object, context: Context) -> None:  # type: ignore[override]
         """Publish the records of many requests on one stream."""
         caller = caller_of(context, self._listener)
-        answers = stream_publish.serve(self._publish, caller, context)
-        await self._calls.serve(until_caller_leaves(answers), context)
+        work = stream_publish.serve(self._publish, caller, context)
+        await self._calls.serve(until_caller_leaves(work), context)
 
     async def Consume(self, _requests: object, context: Context) -> None:  # type: ignore[override]
         """Serve a group member's stream."""
@@ -74,8 +74,8 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     async def Pull(self, request: pb.PullRequest, context: Context) -> pb.PullResponse:
         """Lease some records to the client."""
         caller = caller_of(context, self._listener)
-        answer = self._pull.pull(caller, request, context.time_remaining())
-        response = await self._calls.serve(or_abort(answer, context), context)
+        work = self._pull.pull(caller, request, context.time_remaining())
+        response = await self._calls.serve(or_abort(work, context), context)
         if response.records:
             reservation = self._unsent.reserve(caller.principal, context.peer()).release_after_task()
             self._pull.trim(caller, request, response, reservation.room_bytes)
@@ -96,9 +96,9 @@ class GrpcMessaging(messaging_pb2_grpc.MessagingServiceServicer):
     async def Acknowledge(self, request: pb.AcknowledgeRequest, context: Context) -> pb.AcknowledgeResponse:
         """Process acknowledgements of pulled records."""
         caller = caller_of(context, self._listener)
-        answer = self._pull.acknowledge(caller, request, context.time_remaining())
-        return await self._calls.serve(or_abort(answer, context), context)
+        work = self._pull.acknowledge(caller, request, context.time_remaining())
+        return await self._calls.serve(or_abort(work, context), context)
 
-    async def end_messaging_calls(self) -> None:
+    async def close(self) -> None:
         """End all calls, so that their clients use other nodes."""
-        await self._calls.end_open_calls()
+        await self._calls.close()

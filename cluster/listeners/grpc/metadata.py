@@ -13,26 +13,26 @@ from ottla.kraft.metadata.records import BrokerEndpoint, ResourceType
 from ottla.kraft.metadata.records import ConfigResource as Resource
 from ottla.v1 import admin_pb2 as pb
 
-NOWHERE = BrokerEndpoint("", 0)
+NO_ENDPOINT = BrokerEndpoint("", 0)
 
 
 def broker_address(image: MetadataImage, node_id: int, listener: str) -> BrokerEndpoint:
     """Return a broker's address for clients of `listener`: its listener of that name, or any other gRPC listener."""
     broker = image.brokers.get(node_id)
     if broker is None:
-        return NOWHERE
+        return NO_ENDPOINT
     if listener in broker.listeners:
         return broker.listeners[listener]
     listeners = [broker.listeners[name] for name in sorted(broker.listeners) if name.startswith("GRPC")]
-    return listeners[0] if listeners else NOWHERE
+    return listeners[0] if listeners else NO_ENDPOINT
 
 
 def brokers(image: MetadataImage, listener: str, advertised_metadata: AdvertisedMetadata) -> list[pb.Broker]:
-    """Return all registered brokers. advertised_metadata: contains the brokers with wrong clocks or full disks."""
-    found = []
-    for broker in sorted(image.brokers.values(), key=lambda each: each.node_id):
+    """Return all registered brokers, with their wrong clocks, full disks and other faults."""
+    messages = []
+    for broker in sorted(image.brokers.values(), key=lambda registration: registration.node_id):
         host, port = broker_address(image, broker.node_id, listener)
-        found.append(
+        messages.append(
             pb.Broker(
                 node_id=broker.node_id,
                 host=host,
@@ -55,17 +55,19 @@ def brokers(image: MetadataImage, listener: str, advertised_metadata: Advertised
                 http_address=http_address(broker.listeners, "HTTP" + listener.removeprefix("GRPC")),
             )
         )
-    return found
+    return messages
 
 
 def kafka_address(image: MetadataImage, node_id: int, listener: str) -> str:
     """Return the address of a broker's Kafka listener for clients of a gRPC listener; "" without one."""
-    found = kafka_listener(image, node_id, "KAFKA" + listener.removeprefix("GRPC"))
-    return "" if found is None else f"{found.host}:{found.port}"
+    endpoint = kafka_listener(image, node_id, "KAFKA" + listener.removeprefix("GRPC"))
+    return "" if endpoint is None else f"{endpoint.host}:{endpoint.port}"
 
 
 def topics(image: MetadataImage, names: Iterable[str], *, certain: bool) -> list[pb.Topic]:
-    """Return the named topics; unknown ones have an error. certain: whether these are unknown to the controller."""
+    """Return the named topics. An unknown one has an error, which says that it does not exist only if that is
+    `certain`: the controller does not know it either.
+    """
     return [_topic_or_error(image, name, certain=certain) for name in names]
 
 
@@ -93,16 +95,16 @@ def _topic(image: MetadataImage, topic: TopicImage) -> pb.Topic:
     )
 
 
-def partition(number: int, found: PartitionRegistration) -> pb.Partition:
+def partition(number: int, registration: PartitionRegistration) -> pb.Partition:
     """Return a partition's state."""
     return pb.Partition(
         partition=number,
-        leader_id=found.leader,
-        leader_epoch=found.leader_epoch,
-        replicas=found.replicas,
-        isr=found.isr,
-        elr=found.elr,
-        adding_replicas=found.adding,
-        removing_replicas=found.removing,
-        partition_epoch=found.partition_epoch,
+        leader_id=registration.leader,
+        leader_epoch=registration.leader_epoch,
+        replicas=registration.replicas,
+        isr=registration.isr,
+        elr=registration.elr,
+        adding_replicas=registration.adding,
+        removing_replicas=registration.removing,
+        partition_epoch=registration.partition_epoch,
     )

@@ -12,7 +12,7 @@ import grpc.aio
 from ottla.cluster.listeners.grpc.errors import abort
 from ottla.errors import ErrorCode, OttlaError
 
-LAST_WORDS_S = 1.0
+CLOSE_TIMEOUT_S = 1.0
 STOPPING = "this node is stopping: send the request to another node"
 
 T = TypeVar("T")
@@ -65,11 +65,11 @@ class OpenCalls:
             # Avoid a reference cycle: a cancellation refers to this frame, and the task to the cancellation.
             del task
 
-    async def end_open_calls(self) -> None:
+    async def close(self) -> None:
         """End all calls, and wait up to a second until their clients have the result."""
         self._closing = True
         ending = list(self._tasks)
         for task in ending:
             task.cancel()
         if ending:
-            await asyncio.wait(ending, timeout=LAST_WORDS_S)
+            await asyncio.wait(ending, timeout=CLOSE_TIMEOUT_S)

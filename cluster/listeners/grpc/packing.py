@@ -18,14 +18,17 @@ def key_of(record: pb.Record) -> bytes | None:
 
 
 def add(
-    builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int, more: Sequence[Header] = ()
+    builder: BatchBuilder, record: pb.Record, key: bytes | None, now_wall_ms: int, extra_headers: Sequence[Header] = ()
 ) -> None:
-    """Append a record. key: from `key_of`. more: headers. Raises InvalidRequestError, InvalidTimestampError."""
+    """Append a record, whose `key` comes from `key_of`. Raises InvalidRequestError, InvalidTimestampError."""
     if (timestamp_ms := record.timestamp_ms) < 0:
         raise InvalidTimestampError(f"record timestamp {timestamp_ms} is negative; omit it for the current time")
     if headers := record.headers:
-        more = [*((header.key, header.value if header.HasField("value") else None) for header in headers), *more]
-    builder.append(timestamp_ms or now_wall_ms, key, _value_of(record), more)
+        extra_headers = [
+            *((header.key, header.value if header.HasField("value") else None) for header in headers),
+            *extra_headers,
+        ]
+    builder.append(timestamp_ms or now_wall_ms, key, _value_of(record), extra_headers)
 
 
 def _value_of(record: pb.Record) -> bytes | None:

@@ -18,7 +18,7 @@ RECORDS_MAX = 20_000
 """Maximum number of records in one response: more would block the event loop, however small they are."""
 MAX_BYTES_PER_STEP = 8 << 10
 """Uncompressed batches up to this size are decoded on the event loop, which takes less time than using a thread."""
-REMEMBERED_BYTES = 32 << 20
+CACHE_BYTES_MAX = 32 << 20
 """Maximum total size of the cached remainders of partially sent batches."""
 RECORD_OVERHEAD = 36
 HEADER_OVERHEAD = 16
@@ -32,22 +32,23 @@ class RecordExceedsFetchLimitError(OttlaError):
 
 
 class ResponseBudget(NamedTuple):
-    """The free space of a response. alone: whether a single record may exceed it. record_bytes: the maximum size of
-    such a record.
-    """
+    """The free space of a response."""
 
     size: int
     alone: bool
+    """Whether a single record may exceed `size`, because the response is still empty."""
     record_bytes: int
+    """The maximum size of such a record."""
 
 
 class _BatchRemainder(NamedTuple):
-    """The rest of a decompressed batch: `first`, if present, and then `records`. size: its memory in bytes."""
+    """The unsent rest of a decompressed batch: `first`, if present, and then `records`."""
 
     header: BatchHeader
     first: tuple[Record, ...]
     records: Iterator[Record]
     size: int
+    """The memory of the decompressed batch, in bytes."""
 
 
 class PlainRecords:
@@ -56,40 +57,40 @@ class PlainRecords:
     """
 
     def __init__(self) -> None:
-        self._rests: dict[tuple[str, int, int], _BatchRemainder] = {}
-        self.remembered_bytes = 0
+        self._remainders: dict[tuple[str, int, int], _BatchRemainder] = {}
+        self.cached_bytes = 0
 
     async def fill(
-        self, message: pb.PartitionFetched, asked: FetchPosition, result: Fetched, room: ResponseBudget
+        self, message: pb.PartitionFetched, position: FetchPosition, result: Fetched, budget: ResponseBudget
     ) -> int:
-        """Add the records to the message, beginning at the position `asked`, and set `next_offset`. Returns their size.
+        """Add the records from `position` on to the message, set its `next_offset`, and return their size.
 
         If the first batch is unreadable, the message has an error. Raises RecordExceedsFetchLimitError.
         """
-        unpacking = _Unpacking(message, asked, result, room, self._take_rest(asked))
+        unpacking = _Unpacking(message, position, result, budget, self._take_remainder(position))
         if _is_small(result.batches):
             unpacking.run_job()
         else:
             await run_in_cpu_thread(unpacking.run_job)
         if unpacking.rest is not None:
-            key = (asked.topic, asked.partition, message.next_offset)
-            self._remember(key, unpacking.rest)
+            key = (position.topic, position.partition, message.next_offset)
+            self._cache(key, unpacking.rest)
         return unpacking.size
 
-    def _take_rest(self, asked: FetchPosition) -> _BatchRemainder | None:
-        rest = self._rests.pop((asked.topic, asked.partition, asked.offset), None)
+    def _take_remainder(self, position: FetchPosition) -> _BatchRemainder | None:
+        rest = self._remainders.pop((position.topic, position.partition, position.offset), None)
         if rest is not None:
-            self.remembered_bytes -= rest.size
+            self.cached_bytes -= rest.size
         return rest
 
-    def _remember(self, key: tuple[str, int, int], rest: _BatchRemainder) -> None:
-        if rest.size > REMEMBERED_BYTES:
+    def _cache(self, key: tuple[str, int, int], rest: _BatchRemainder) -> None:
+        if rest.size > CACHE_BYTES_MAX:
             return
-        self._take_rest(FetchPosition(*key, -1, 0))
-        self._rests[key] = rest
-        self.remembered_bytes += rest.size
-        while self.remembered_bytes > REMEMBERED_BYTES:
-            self.remembered_bytes -= self._rests.pop(next(iter(self._rests))).size
+        self._take_remainder(FetchPosition(*key, -1, 0))
+        self._remainders[key] = rest
+        self.cached_bytes += rest.size
+        while self.cached_bytes > CACHE_BYTES_MAX:
+            self.cached_bytes -= self._remainders.pop(next(iter(self._remainders))).size
 
 
 class _Unpacking:
@@ -100,59 +101,59 @@ class _Unpacking:
     def __init__(
         self,
         message: pb.PartitionFetched,
-        asked: FetchPosition,
+        position: FetchPosition,
         result: Fetched,
-        room: ResponseBudget,
+        budget: ResponseBudget,
         rest: _BatchRemainder | None,
     ) -> None:
         self._message = message
-        self._asked = asked
+        self._position = position
         self._result = result
-        self._room = room
-        self._before = rest
+        self._budget = budget
+        self._previous_remainder = rest
         self.rest: _BatchRemainder | None = None
         self.size = 0
 
     def run_job(self) -> None:
         """Add records until the response is full or there are no more."""
         message, batches = self._message, self._result.batches
-        message.next_offset = self._asked.offset
+        message.next_offset = self._position.offset
         for position, header in iter_headers(batches):
-            if header.last_offset < self._asked.offset:
+            if header.last_offset < self._position.offset:
                 continue
             try:
-                whole = header.is_control or self._add(header, batches[position:])
+                is_complete = header.is_control or self._add(header, batches[position:])
             except RecordExceedsFetchLimitError:
                 raise
             except OttlaError as error:
                 if not message.records:
                     self._report_bad_batch(error, header)
                 return
-            if not whole:
+            if not is_complete:
                 return
             message.next_offset = header.next_offset
         message.next_offset = self._result.next_offset
 
     def _add(self, header: BatchHeader, data: memoryview) -> bool:
         """Add a batch's records. Returns whether all of them fitted."""
-        found = self._opened(header, data)
-        for record in chain(found.first, found.records):
-            if record.offset < self._asked.offset:
+        batch = self._open_batch(header, data)
+        for record in chain(batch.first, batch.records):
+            if record.offset < self._position.offset:
                 continue
-            size = _weight(record)
-            if self.size + size > self._room.size or len(self._message.records) >= RECORDS_MAX:
-                if self._message.records or not self._room.alone:
-                    self.rest = found._replace(first=(record,))
+            size = _encoded_size(record)
+            if self.size + size > self._budget.size or len(self._message.records) >= RECORDS_MAX:
+                if self._message.records or not self._budget.alone:
+                    self.rest = batch._replace(first=(record,))
                     return False
-                if size > self._room.record_bytes:
+                if size > self._budget.record_bytes:
                     raise self._too_large(record, size)
             self.size += size
             put(self._message.records.add(), record)
             self._message.next_offset = record.offset + 1
         return True
 
-    def _opened(self, header: BatchHeader, data: memoryview) -> _BatchRemainder:
-        before, self._before = self._before, None
+    def _open_batch(self, header: BatchHeader, data: memoryview) -> _BatchRemainder:
+        before, self._previous_remainder = self._previous_remainder, None
         if before is not None and before.header == header:
             return before
         packed = data[HEADER_BYTES : header.size]
@@ -160,20 +161,21 @@ class _Unpacking:
         return _BatchRemainder(header, (), decode_records(header, unpacked), len(unpacked))
 
     def _report_bad_batch(self, error: OttlaError, header: BatchHeader) -> None:
-        asked = self._asked
+        start = self._position
         self._message.next_offset = header.next_offset
         refusal = InvalidRecordError(
-            f"{asked.topic}-{asked.partition} cannot be read from offset {asked.offset} to {header.last_offset}: "
+            f"{start.topic}-{start.partition} cannot be read from offset {start.offset} to {header.last_offset}: "
             f"{error}; continue at next_offset"
         )
         self._message.error.CopyFrom(to_proto(refusal))
 
     def _too_large(self, record: Record, size: int) -> RecordExceedsFetchLimitError:
+        topic, partition = self._position.topic, self._position.partition
         return RecordExceedsFetchLimitError(
-            f"the record at offset {record.offset} of {self._asked.topic}-{self._asked.partition} has {size} bytes; "
-            f"the client accepts {self._room.record_bytes}: set max_bytes to {size} or more, and let its gRPC channel "
-            f"receive messages of {size + 1024} bytes (grpc.max_receive_message_length, MaxCallRecvMsgSize, "
-            f"maxInboundMessageSize)"
+            f"the record at offset {record.offset} of {topic}-{partition} has {size} bytes; "
+            f"the client accepts {self._budget.record_bytes}: set max_bytes to {size} or more, and let its gRPC "
+            f"channel receive messages of {size + 1024} bytes (grpc.max_receive_message_length, "
+            f"MaxCallRecvMsgSize, maxInboundMessageSize)"
         )
 
 
@@ -183,7 +185,7 @@ def _is_small(batches: memoryview) -> bool:
     )
 
 
-def _weight(record: Record) -> int:
+def _encoded_size(record: Record) -> int:
     size = RECORD_OVERHEAD + len(record.key or b"") + len(record.value or b"")
     for key, value in record.headers:
         # A character has at most four bytes.
@@ -192,7 +194,7 @@ def _weight(record: Record) -> int:
 
 
 def put(message: pb.Record, record: Record, *, text: bool = False) -> None:
-    """Write a record into a response. text: keys and values as strings, if they are valid UTF-8.
+    """Write a record into a response. With `text`, keys and values become strings if they are valid UTF-8.
 
     Empty ones stay bytes, because only those fields tell empty from null.
     """

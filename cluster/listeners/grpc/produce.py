@@ -61,7 +61,7 @@ class GrpcProduce:
         requests: RequestDurations,
         memory: RequestMemory | None = None,
     ) -> None:
-        """memory: limits the memory of all requests on this node."""
+        """`memory` is shared by all requests on this node."""
         self._memory = memory or RequestMemory()
         self._requests = requests
         self._handler = handler
@@ -71,7 +71,9 @@ class GrpcProduce:
         self._errors = errors
         self._now_wall_ms = clock.wall_ms
 
-    async def one(self, caller: Caller, request: pb.ProduceRequest, time_left_s: float | None) -> pb.ProduceResponse:
+    async def produce(
+        self, caller: Caller, request: pb.ProduceRequest, time_left_s: float | None
+    ) -> pb.ProduceResponse:
         """Append the records and wait for the replicas. The call's deadline shortens the wait."""
         began_ns = perf_counter_ns()
         results = await self.append_request(caller, request)
@@ -94,14 +96,14 @@ class GrpcProduce:
                 await session.drained()
                 answers.cancel()
         finally:
-            memory.release_stream_memory()
+            memory.release_all()
         if session.refusal is not None:
             await abort(context, session.refusal)
 
     async def append_request(
         self, caller: Caller, request: pb.ProduceRequest, connection_id: int = NO_CONNECTION
     ) -> list[Produced]:
-        """Append the records without waiting for replicas. connection_id: that of the request's stream."""
+        """Append the records without waiting for replicas. The requests of a stream share a `connection_id`."""
         transaction = None
         if request.transactional_id:
             try:
@@ -109,11 +111,13 @@ class GrpcProduce:
             except OttlaError as error:
                 return [Produced(part.topic, part.partition, error) for part in request.partitions]
         parts, refused = [], {}
-        for index, (each, batches) in enumerate(zip(request.partitions, await self.packed(request), strict=True)):
+        for index, (partition, batches) in enumerate(
+            zip(request.partitions, await self.encode_batches(request), strict=True)
+        ):
             if isinstance(batches, OttlaError):
-                refused[index] = Produced(each.topic, each.partition, batches)
+                refused[index] = Produced(partition.topic, partition.partition, batches)
             else:
-                parts.append(PartitionBatches(each.topic, each.partition, batches))
+                parts.append(PartitionBatches(partition.topic, partition.partition, batches))
         acks = _ACKS.get(request.acks, int(request.acks))
         if self._handler.needs_steps(caller, parts, transaction):
             results = await self._handler.append_records_in_steps(caller, parts, acks, connection_id, transaction)
@@ -127,9 +131,9 @@ class GrpcProduce:
             raise InvalidRequestError("a transaction needs ACKS_ALL, or a failover could lose a part of it: omit acks")
         return transaction
 
-    async def packed(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
+    async def encode_batches(self, request: pb.ProduceRequest) -> list[Buffer | OttlaError]:
         """Return each partition's batches, or the error instead. Many plain records are encoded in a thread."""
-        records = sum(len(each.records) for each in request.partitions)
+        records = sum(len(partition.records) for partition in request.partitions)
         if len(request.partitions) <= MAX_PARTITIONS_PER_STEP and (
             not records or (records <= MAX_RECORDS_PER_STEP and request.ByteSize() <= MAX_BYTES_PER_STEP)
         ):
@@ -137,7 +141,7 @@ class GrpcProduce:
         return await run_in_cpu_thread(_pack_all, request, self._now_wall_ms())
 
     async def respond(self, results: Sequence[Produced], began_ns: int) -> pb.ProduceResponse:
-        """Return the results as a message. began_ns: when the request arrived, from `perf_counter_ns`."""
+        """Return the results as a message, and record the time since `began_ns`, from `perf_counter_ns`."""
         self._requests.record_duration("Produce", perf_counter_ns() - began_ns)
         return pb.ProduceResponse(partitions=await map_in_pieces(results, self._produced))
 
@@ -166,9 +170,9 @@ class _StreamSession:
         self._produce = produce
         self._caller = caller
         self._context = context
-        self._answers: deque[tuple[pb.StreamProduceResponse, list[Produced], int, int]] = deque()
+        self._responses: deque[tuple[pb.StreamProduceResponse, list[Produced], int, int]] = deque()
         """Each with its results, and the times at which its request arrived and was committed."""
-        self._answered = asyncio.Event()
+        self._has_responses = asyncio.Event()
         self._idle = asyncio.Event()
         self._in_flight = memory
         self.refusal: InvalidRequestError | None = None
@@ -177,7 +181,7 @@ class _StreamSession:
     async def read(self, tasks: asyncio.TaskGroup) -> None:
         """Read and append requests until the client ends the stream."""
         while True:
-            await self._in_flight.room()
+            await self._in_flight.wait_for_room()
             message: object = await self._context.read()
             if not isinstance(message, pb.StreamProduceRequest):
                 return
@@ -190,7 +194,7 @@ class _StreamSession:
             size = message.ByteSize()
             self._in_flight.count_request(size)
             results = await self._produce.append_request(self._caller, message.request, self._id)
-            if any(each.done is not None for each in results):
+            if any(result.done is not None for result in results):
                 tasks.create_task(self._finish(message, results, size, began_ns))
             else:
                 await self._complete(message, results, size, began_ns)
@@ -207,36 +211,38 @@ class _StreamSession:
         committed_ns = perf_counter_ns()
         response = await self._produce.respond(results, began_ns)
         answer = pb.StreamProduceResponse(correlation_id=message.correlation_id, response=response)
-        self._answers.append((answer, results, began_ns, committed_ns))
-        self._answered.set()
+        self._responses.append((answer, results, began_ns, committed_ns))
+        self._has_responses.set()
         self._in_flight.release(size)
 
     async def answer(self) -> None:
         """Write responses as they become available."""
         slow_requests = self._produce.slow_requests
         while True:
-            await self._answered.wait()
-            while self._answers:
-                await self._context.write(self._answers[0][0])
-                _, results, began_ns, committed_ns = self._answers.popleft()
+            await self._has_responses.wait()
+            while self._responses:
+                await self._context.write(self._responses[0][0])
+                _, results, began_ns, committed_ns = self._responses.popleft()
                 slow_requests.note_answered("StreamProduce", self._caller, results, began_ns, committed_ns)
-            self._answered.clear()
+            self._has_responses.clear()
             self._idle.set()
 
     async def drained(self) -> None:
         """Wait until every request has been answered."""
-        while not self._in_flight.is_empty or self._answers:
+        while not self._in_flight.is_empty or self._responses:
             self._idle.clear()
             await self._idle.wait()
 
 
 def _pack_all(request: pb.ProduceRequest, now_wall_ms: int) -> list[Buffer | OttlaError]:
     packed: list[Buffer | OttlaError] = []
-    for each in request.partitions:
+    for partition in request.partitions:
         try:
-            plain = each.records or each.HasField("sequence")
+            plain = partition.records or partition.HasField("sequence")
             packed.append(
-                _pack(each, now_wall_ms, transactional=bool(request.transactional_id)) if plain else each.batches
+                _pack(partition, now_wall_ms, transactional=bool(request.transactional_id))
+                if plain
+                else partition.batches
             )
         except OttlaError as error:
             packed.append(error)
@@ -267,18 +273,18 @@ def _pack(partition: pb.PartitionProduce, now_wall_ms: int, *, transactional: bo
     )
 
 
-def _check_sequence(given: pb.ProducerSequence) -> None:
-    if not 0 <= given.producer_epoch <= PRODUCER_EPOCH_MAX:
+def _check_sequence(sequence: pb.ProducerSequence) -> None:
+    if not 0 <= sequence.producer_epoch <= PRODUCER_EPOCH_MAX:
         raise InvalidProducerEpochError(
-            f"producer epoch {given.producer_epoch} is outside 0 to {PRODUCER_EPOCH_MAX}: InitProducerId returns one"
+            f"producer epoch {sequence.producer_epoch} is outside 0 to {PRODUCER_EPOCH_MAX}: InitProducerId returns one"
         )
-    if given.producer_id < 0 or given.base_sequence < 0:
+    if sequence.producer_id < 0 or sequence.base_sequence < 0:
         raise InvalidRequestError(
-            f"producer id {given.producer_id} and base sequence {given.base_sequence} must not be negative: "
+            f"producer id {sequence.producer_id} and base sequence {sequence.base_sequence} must not be negative: "
             f"get an id from InitProducerId and begin sequences at 0"
         )
 
 
 def _timeout_s(request: pb.ProduceRequest, time_left_s: float | None) -> float:
-    wanted = request.timeout_ms / 1000 if request.timeout_ms > 0 else DEFAULT_TIMEOUT_S
-    return wanted if time_left_s is None else min(wanted, time_left_s)
+    timeout_s = request.timeout_ms / 1000 if request.timeout_ms > 0 else DEFAULT_TIMEOUT_S
+    return timeout_s if time_left_s is None else min(timeout_s, time_left_s)

@@ -30,29 +30,29 @@ from ottla.retries.core.policy import DELAY_MAX_MS
 from ottla.storage.producers.request_ids import id_of
 from ottla.v1 import messaging_pb2 as pb
 
-LONGEST_MAX_WAIT_S = 60.0
-OF_TIME_LEFT = 0.9
+WAIT_LIMIT_S = 60.0
+DEADLINE_FRACTION = 0.9
 """The part of a call's remaining time that may be used. The rest is reserved for reporting a failure to the client."""
 REQUEST_ID_MAX = 255
 
 MAX_RECORDS_PER_STEP = 500
 MAX_BYTES_PER_STEP = 256 << 10
 """Above these limits, requests are encoded in a thread instead of on the event loop."""
-NANOS = 1_000_000_000
+NANOS_PER_S = 1_000_000_000
 
 
 class PartitionPublish(NamedTuple):
-    """A request's records for one partition. positions: their indexes in the request. due: None to deliver at once.
-
-    partitions: the topic's number of partitions; 0 if the client has chosen this partition.
-    """
+    """A request's records for one partition."""
 
     topic: str
     partition: int
     positions: Sequence[int]
+    """The indexes of the records in the request."""
     batch: bytes
     partitions: int = 0
+    """The topic's number of partitions; 0 if the client has chosen this partition."""
     due: DueTime | None = None
+    """When to deliver the records; None for at once."""
 
 
 class GrpcPublish:
@@ -67,7 +67,7 @@ class GrpcPublish:
         memory: RequestMemory | None = None,
         lease: BrokerLease | None = None,
     ) -> None:
-        """memory: limits the memory of all requests on this node."""
+        """`memory` is shared by all requests on this node."""
         self.memory = memory or RequestMemory()
         self._handler = handler
         self._lease = lease
@@ -75,8 +75,10 @@ class GrpcPublish:
         self._now_wall_ms = clock.wall_ms
         self._requests = requests
 
-    async def one(self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None) -> pb.PublishResponse:
-        """Publish one request. Raises the errors of `publishes`, the permanent errors of the leaders, and
+    async def publish(
+        self, caller: Caller, request: pb.PublishRequest, time_left_s: float | None
+    ) -> pb.PublishResponse:
+        """Publish one request. Raises the errors of `encode_batches`, the permanent errors of the leaders, and
         PublishNotConfirmedError if the client may retry.
         """
         began_ns = perf_counter_ns()
@@ -114,29 +116,27 @@ class GrpcPublish:
         due = due_of(request, self._delays.clock.wall_ms())
         partitions = await self._handler.partitions(caller, request.topic)
         if not is_large(request, len(request.records)):
-            found = _packed(caller, request, partitions, now_ms, due)
+            publishes = _packed(caller, request, partitions, now_ms, due)
         else:
-            found = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
-        for each in found:
+            publishes = await run_in_cpu_thread(_packed, caller, request, partitions, now_ms, due)
+        for publish in publishes:
             if due is None:
-                await self._handler.check_size(each.topic, each.batch)
+                await self._handler.check_size(publish.topic, publish.batch)
             else:
-                await self._delays.check(each.topic, each.batch, due)
-        return found
+                await self._delays.check(publish.topic, publish.batch, due)
+        return publishes
 
     def answer(
         self, publishes: Sequence[PartitionPublish], offsets: Sequence[int], began_ns: int
     ) -> pb.PublishResponse:
-        """Return the response. offsets: that of each batch's first record, or -1. began_ns: when the request arrived,
-        from `perf_counter_ns`.
-        """
+        """Return the `publish_response`, and record the time since `began_ns`, from `perf_counter_ns`."""
         response = publish_response(publishes, offsets)
         self._requests.record_duration("Publish", perf_counter_ns() - began_ns)
         return response
 
 
 def publish_response(publishes: Sequence[PartitionPublish], offsets: Sequence[int]) -> pb.PublishResponse:
-    """Return the position of each record, in the order of the request. offsets: as for `GrpcPublish.answer`."""
+    """Return each record's partition and offset in request order. `offsets` has each batch's base offset, or -1."""
     response = pb.PublishResponse()
     # Filling records in place takes less than half the time of constructing and copying them.
     add_record = response.records.add
@@ -216,7 +216,7 @@ class PublishPacker:
         self._records += len(request.records)
 
     def build(self, partitions: int = 0) -> list[PartitionPublish]:
-        """Return the batches. partitions: as in `PartitionPublish`."""
+        """Return the batches. `partitions` becomes their `PartitionPublish.partitions`."""
         return [
             PartitionPublish(
                 topic,
@@ -235,7 +235,7 @@ def max_wait_of(time_left_s: float | None) -> float:
     """Return how many seconds a call with this much time left may wait for the leaders."""
     if time_left_s is None:
         return MAX_WAIT_S
-    return min(OF_TIME_LEFT * time_left_s, LONGEST_MAX_WAIT_S)
+    return min(DEADLINE_FRACTION * time_left_s, WAIT_LIMIT_S)
 
 
 def due_of(request: pb.PublishRequest, now_wall_ms: int) -> DueTime | None:
@@ -245,7 +245,7 @@ def due_of(request: pb.PublishRequest, now_wall_ms: int) -> DueTime | None:
     if request.delay_ms:
         raise InvalidRequestError("the request has both deliver_at and delay_ms: use only one")
     seconds, nanos = request.deliver_at.seconds, request.deliver_at.nanos
-    if not 0 <= nanos < NANOS:
-        raise InvalidRequestError(f"deliver_at has {nanos} nanos; the range is 0 to {NANOS - 1}")
+    if not 0 <= nanos < NANOS_PER_S:
+        raise InvalidRequestError(f"deliver_at has {nanos} nanos; the range is 0 to {NANOS_PER_S - 1}")
     # This rounds up, so that no record is delivered before its time.
     return DueTime.at(seconds * 1000 + -(-nanos // 1_000_000), now_wall_ms)

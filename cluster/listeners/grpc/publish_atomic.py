@@ -37,10 +37,13 @@ class GrpcPublishAtomic:
         self._clock = clock
         self._requests = requests
 
-    async def one(
+    async def publish(
         self, caller: Caller, request: pb.PublishAtomicRequest, time_left_s: float | None
     ) -> pb.PublishAtomicResponse:
-        """Publish all records or none. Raises the errors of `GrpcPublish.one` and `AtomicPublishService.publish`."""
+        """Publish all records or none.
+
+        Raises the errors of `GrpcPublish.publish` and `AtomicPublishService.publish`.
+        """
         began_ns = perf_counter_ns()
         uses_thread = is_large(request, _check(request))
         request_id = request.request_id or uuid4().hex

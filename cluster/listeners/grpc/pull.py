@@ -25,8 +25,8 @@ frame between nodes.
 """
 WAITING_MAX = 1000
 """Number of pulls that one listener serves at a time; most of them wait for records."""
-SETTLE_S = 15.0
-OF_TIME_LEFT = 0.9
+ACKNOWLEDGE_TIMEOUT_S = 15.0
+DEADLINE_FRACTION = 0.9
 
 
 class GrpcPull:
@@ -39,7 +39,7 @@ class GrpcPull:
         self._metadata_view = metadata_view
         self._authorizer = authorizer
         self._traffic = traffic
-        self._turns = RoundLimiter()
+        self._round_limiter = RoundLimiter()
         self._waiting = 0
 
     async def pull(self, caller: Caller, request: pb.PullRequest, time_left_s: float | None) -> pb.PullResponse:
@@ -47,7 +47,7 @@ class GrpcPull:
         retry, and other errors if the request is invalid.
         """
         # A hundred thousand pulls may arrive at once, and other requests must run in between.
-        await self._turns.acquire()
+        await self._round_limiter.acquire()
         if self._waiting >= WAITING_MAX:
             raise TooManyPullsError(
                 f"{self._waiting} pulls are already waiting on this node: retry later, or open a stream with Consume"
@@ -65,7 +65,7 @@ class GrpcPull:
             await check_topics(self._metadata_view, rights, request.topics, "")
         wait_ms = _checked_option("max_wait_ms", request.max_wait_ms, DEFAULT_WAIT_MS, WAIT_MS_MAX)
         deadline_ms = _checked_option("ack_deadline_ms", request.ack_deadline_ms, DEFAULT_DEADLINE_MS, DEADLINE_MS_MAX)
-        take = Receive(
+        receive = Receive(
             caller,
             request.group,
             self._pulls.new_id(),
@@ -79,17 +79,17 @@ class GrpcPull:
             checked_priorities(request.priorities, request.topics),
             request.dead_letter_expired,
         )
-        found = await self._pulls.pull_records(take, _max_wait_s(wait_ms / 1000, time_left_s))
+        pulled = await self._pulls.pull_records(receive, _max_wait_s(wait_ms / 1000, time_left_s))
         response = pb.PullResponse()
-        for each in found.records:
-            put(response.records.add(), each, text=request.text)
+        for record in pulled.records:
+            put(response.records.add(), record, text=request.text)
         count_delivered(response.records, self._traffic)
         return response
 
     def undelivered(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse) -> None:
         """Return the records of a response that did not reach the client, so that other consumers get them."""
         if response.records:
-            ack_ids = [each.ack_id for each in response.records]
+            ack_ids = [record.ack_id for record in response.records]
             self._pulls.return_unprocessed(ReturnRecords(caller, request.group, "", ack_ids))
 
     def trim(self, caller: Caller, request: pb.PullRequest, response: pb.PullResponse, max_bytes: int) -> None:
@@ -106,25 +106,25 @@ class GrpcPull:
     ) -> pb.AcknowledgeResponse:
         """Process acknowledgements; this returns when they are durable. Raises the same errors as `pull`."""
         check_group(request.group)
-        for each in request.nack:
-            check_delay(each.delay_ms)
+        for nack in request.nack:
+            check_delay(nack.delay_ms)
         settle = Acknowledge(
             caller,
             request.group,
             list(request.ack),
-            [NegativeAck(each.ack_id, each.delay_ms, each.reject) for each in request.nack],
+            [NegativeAck(nack.ack_id, nack.delay_ms, nack.reject) for nack in request.nack],
             list(request.extend),
         )
-        lost = await self._pulls.settle(settle, _max_wait_s(SETTLE_S, time_left_s))
+        lost = await self._pulls.settle(settle, _max_wait_s(ACKNOWLEDGE_TIMEOUT_S, time_left_s))
         return pb.AcknowledgeResponse(ack_lost=lost)
 
 
-def _checked_option(name: str, value: int, usual: int, most: int) -> int:
-    if not 0 <= value <= most:
-        raise InvalidRequestError(f"{name} is {value}: use 1 to {most}, or 0 for the default of {usual}")
-    return value or usual
+def _checked_option(name: str, value: int, default: int, maximum: int) -> int:
+    if not 0 <= value <= maximum:
+        raise InvalidRequestError(f"{name} is {value}: use 1 to {maximum}, or 0 for the default of {default}")
+    return value or default
 
 
-def _max_wait_s(wanted_s: float, time_left_s: float | None) -> float:
+def _max_wait_s(requested_s: float, time_left_s: float | None) -> float:
     """Return the wait time: less than the caller's remaining time, so that the caller still gets the answer."""
-    return wanted_s if time_left_s is None else min(wanted_s, OF_TIME_LEFT * time_left_s)
+    return requested_s if time_left_s is None else min(requested_s, DEADLINE_FRACTION * time_left_s)

@@ -9,7 +9,7 @@ from ottla.v1 import messaging_pb2 as pb
 
 
 def put(message: pb.ReceivedRecord, delivery: DeliveredRecord, *, text: bool) -> None:
-    """Write a record into a response, with the fields for acknowledging it. text: as for `plain_records.put`."""
+    """Write a record into a response as `plain_records.put` does, with the fields for acknowledging it."""
     message.topic = delivery.source.topic
     message.partition = delivery.source.partition
     message.ack_id = delivery.ack_id

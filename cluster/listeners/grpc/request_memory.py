@@ -8,9 +8,9 @@ import asyncio
 from ottla.errors import ErrorCode, OttlaError
 
 LIMIT_BYTES = 256 << 20
-SHARES = 16
-"""Requests may use one sixteenth of a container's memory, or LARGEST_BYTES if that is more."""
-LARGEST_BYTES = 32 << 20
+MEMORY_DIVISOR = 16
+"""Requests may use one sixteenth of a container's memory, or MIN_LIMIT_BYTES if that is more."""
+MIN_LIMIT_BYTES = 32 << 20
 FREE_BYTES = 64 << 10
 """Smaller requests are always served: a few large ones must not block many small ones."""
 STREAM_BYTES = 32 << 20
@@ -28,10 +28,10 @@ class RequestMemory:
     """Counts the size of running requests."""
 
     def __init__(self, memory: int | None = None) -> None:
-        """memory: bytes that the process may use, None for no limit."""
+        """`memory` is the number of bytes that the process may use, or None for no limit."""
         self.limit_bytes = LIMIT_BYTES
         if memory is not None:
-            self.limit_bytes = min(LIMIT_BYTES, max(LARGEST_BYTES, memory // SHARES))
+            self.limit_bytes = min(LIMIT_BYTES, max(MIN_LIMIT_BYTES, memory // MEMORY_DIVISOR))
         self.held_bytes = 0
         self._released = asyncio.Event()
 
@@ -54,7 +54,7 @@ class RequestMemory:
         if self.held_bytes < self.limit_bytes:
             self._released.set()
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Wait until another request may be read from a stream."""
         while self.held_bytes >= self.limit_bytes:
             self._released.clear()
@@ -64,20 +64,19 @@ class RequestMemory:
 class StreamMemory:
     """Counts the running requests of one stream, and delays reading the next one until there is room for it."""
 
-    def __init__(self, memory: RequestMemory, most_requests: int) -> None:
-        """most_requests: maximum number of running requests."""
+    def __init__(self, memory: RequestMemory, max_requests: int) -> None:
         self._memory = memory
-        self._most_requests = most_requests
+        self._max_requests = max_requests
         self.requests = 0
         self._bytes = 0
         self._released = asyncio.Event()
 
-    async def room(self) -> None:
+    async def wait_for_room(self) -> None:
         """Wait until the next request may be read."""
-        while self.requests >= self._most_requests or self._bytes >= STREAM_BYTES:
+        while self.requests >= self._max_requests or self._bytes >= STREAM_BYTES:
             self._released.clear()
             await self._released.wait()
-        await self._memory.room()
+        await self._memory.wait_for_room()
 
     def count_request(self, size: int) -> None:
         """Count a request."""
@@ -97,7 +96,7 @@ class StreamMemory:
         """Whether all requests are answered."""
         return not self.requests
 
-    def release_stream_memory(self) -> None:
+    def release_all(self) -> None:
         """Stop counting the requests of an ended stream: they will not be answered."""
         self._memory.release(self._bytes)
         self.requests = self._bytes = 0

@@ -56,11 +56,11 @@ class ValidatingServer:
 
     def add_registered_method_handlers(self, service: str, handlers: Mapping[str, Any]) -> None:
         """Register a service's handlers, as generic ones, with checked decoding."""
-        careful: Any = {
-            name: each._replace(request_deserializer=RequestReader(each.request_deserializer.__self__))
-            for name, each in handlers.items()
+        validating_handlers: Any = {
+            name: handler._replace(request_deserializer=RequestReader(handler.request_deserializer.__self__))
+            for name, handler in handlers.items()
         }
-        self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, careful),))
+        self._server.add_generic_rpc_handlers((grpc.method_handlers_generic_handler(service, validating_handlers),))
 
 
 class ValidatingContext:

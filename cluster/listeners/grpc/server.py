@@ -62,12 +62,12 @@ SERVICES = (
 def register_services(
     server: Any, memory: RequestMemory, log: GrpcLog, admin: GrpcAdmin, groups: GrpcGroups, messaging: GrpcMessaging
 ) -> None:
-    """Register the services, with checks of the request size. memory: limits the memory of all requests."""
-    careful: Any = ValidatingServer(server)
-    log_pb2_grpc.add_LogServiceServicer_to_server(bounded(log, memory), careful)
-    admin_pb2_grpc.add_AdminServiceServicer_to_server(bounded(admin, memory), careful)
-    groups_pb2_grpc.add_GroupServiceServicer_to_server(bounded(groups, memory), careful)
-    messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), careful)
+    """Register the services behind the checks of request size and memory."""
+    validating_server: Any = ValidatingServer(server)
+    log_pb2_grpc.add_LogServiceServicer_to_server(bounded(log, memory), validating_server)
+    admin_pb2_grpc.add_AdminServiceServicer_to_server(bounded(admin, memory), validating_server)
+    groups_pb2_grpc.add_GroupServiceServicer_to_server(bounded(groups, memory), validating_server)
+    messaging_pb2_grpc.add_MessagingServiceServicer_to_server(bounded(messaging, memory), validating_server)
 
 
 class GrpcListener:
@@ -80,9 +80,7 @@ class GrpcListener:
         security: ListenerSecurity | None = None,
         memory: RequestMemory | None = None,
     ) -> None:
-        """Bind the port; calls are served after `start`. memory: limits the requests of all listeners. Raises
-        ListenerError.
-        """
+        """Bind the port; calls are served after `start`. All listeners share `memory`. Raises ListenerError."""
         options = [
             *OPTIONS,
             # Calls that wait to be accepted. Above the first number gRPC cancels some at random, above the second all.
@@ -132,10 +130,10 @@ class GrpcListener:
         """Report NOT_SERVING before a shutdown, so that clients use other nodes."""
         await self._health.enter_graceful_shutdown()
 
-    async def close_listener(self) -> None:
+    async def close(self) -> None:
         """End all calls."""
         if self._messaging is not None:
-            await self._messaging.end_messaging_calls()
+            await self._messaging.close()
         if self._relay is None:
             await self._server.stop(grace=None)
         else:

@@ -10,7 +10,7 @@ from ottla.cluster.listeners.grpc.errors import abort
 from ottla.cluster.listeners.grpc.fetch import (
     DEFAULT_MESSAGE_BYTES,
     DEFAULT_PARTITION_BYTES,
-    FetchAnswer,
+    FetchResponseState,
     GrpcFetch,
     check_form,
     check_not_negative,
@@ -53,14 +53,14 @@ async def _serve(fetch: GrpcFetch, caller: Caller, context: Context) -> None:
     if not isinstance(first, pb.StreamFetchRequest):
         return
     session = _FetchStream(fetch, caller, context)
-    await session.take_first(first)
+    await session.apply_first(first)
     try:
         async with asyncio.TaskGroup() as tasks:
             reading = tasks.create_task(session.read())
             await session.send()
             reading.cancel()
     finally:
-        session.close_fetch_stream()
+        session.close()
     if session.refusal is not None:
         await abort(context, session.refusal)
 
@@ -79,11 +79,11 @@ class _FetchStream:
         self._max_bytes = DEFAULT_PARTITION_BYTES
         self._record_bytes = DEFAULT_MESSAGE_BYTES
         self._subscriptions = FetchSubscriptions(caller, fetch.handler, self._on_change)
-        self._turn = asyncio.Event()
-        self._asked = False
+        self._slot_granted = asyncio.Event()
+        self._is_scheduled = False
         self._loop = asyncio.get_running_loop()
-        self._spoke_s = self._loop.time()
-        self._reminder = self._loop.call_later(KEEPALIVE_S, self._check_idle)
+        self._sent_s = self._loop.time()
+        self._idle_timer = self._loop.call_later(KEEPALIVE_S, self._check_idle)
         self.refusal: InvalidRequestError | RecordExceedsFetchLimitError | None = None
         """The error that ends the call: an invalid request, or a record that is too large for the client."""
 
@@ -95,20 +95,20 @@ class _FetchStream:
                 break
             await self._apply_or_refuse(self._apply_request, message)
         self._no_more_credit = True
-        self._ask()
+        self._schedule()
 
-    async def take_first(self, first: pb.StreamFetchRequest) -> None:
+    async def apply_first(self, first: pb.StreamFetchRequest) -> None:
         """Process the first request, which also has the options for the stream."""
         await self._apply_or_refuse(self._apply_first_request, first)
 
     async def _apply_or_refuse(
-        self, take: Callable[[pb.StreamFetchRequest], Awaitable[None]], message: pb.StreamFetchRequest
+        self, apply: Callable[[pb.StreamFetchRequest], Awaitable[None]], message: pb.StreamFetchRequest
     ) -> None:
         try:
-            await take(message)
+            await apply(message)
         except InvalidRequestError as error:
             self.refusal = error
-            self._ask()
+            self._schedule()
 
     async def _apply_first_request(self, first: pb.StreamFetchRequest) -> None:
         if first.credit_bytes == 0:
@@ -125,17 +125,17 @@ class _FetchStream:
         check_entries(message)
         check_not_negative("credit_bytes", message.credit_bytes)
         self._credit = min(self._credit + message.credit_bytes, MAX_CREDIT_BYTES)
-        for gone in message.unsubscribe:
-            self._subscriptions.drop(gone.topic, gone.partition)
-        for number, wanted in enumerate(message.subscribe, 1):
+        for partition in message.unsubscribe:
+            self._subscriptions.drop(partition.topic, partition.partition)
+        for number, subscription in enumerate(message.subscribe, 1):
             if number % PARTITIONS_MAX == 0:
                 await asyncio.sleep(0)
-            self._subscriptions.add(fetch_from(wanted))
+            self._subscriptions.add(fetch_from(subscription))
         self._on_change()
 
-    def close_fetch_stream(self) -> None:
+    def close(self) -> None:
         """End all subscriptions."""
-        self._reminder.cancel()
+        self._idle_timer.cancel()
         self._subscriptions.end_subscriptions()
 
     @property
@@ -148,23 +148,23 @@ class _FetchStream:
 
     def _on_change(self) -> None:
         if self._may_send:
-            self._ask()
+            self._schedule()
 
-    def _ask(self) -> None:
+    def _schedule(self) -> None:
         """Request a slot in which `send` sends a response or ends the call."""
-        if not self._asked:
-            self._asked = True
-            self._fetch.stream_limiter.round_limiter.call(self._turn.set)
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._fetch.stream_limiter.round_limiter.call(self._slot_granted.set)
 
     async def send(self) -> None:
         """Send responses while there is credit, one per slot, with keepalives in between. This never ends during a
         write: gRPC would report the end of the call as a bug.
         """
         while True:
-            await self._turn.wait()
-            self._turn.clear()
-            self._asked = False
-            if self._is_over or (self._subscriptions.over and self._quiet_s >= LINGER_S):
+            await self._slot_granted.wait()
+            self._slot_granted.clear()
+            self._is_scheduled = False
+            if self._is_over or (self._subscriptions.over and self._idle_s >= LINGER_S):
                 return
             if self._may_send:
                 try:
@@ -172,10 +172,10 @@ class _FetchStream:
                 except RecordExceedsFetchLimitError as error:
                     self.refusal = error
                     return
-            elif self._quiet_s >= KEEPALIVE_S:
+            elif self._idle_s >= KEEPALIVE_S:
                 await self._write(pb.StreamFetchResponse())
             if self._is_over or self._may_send:
-                self._ask()
+                self._schedule()
 
     async def _send_records(self) -> None:
         await self._reservation.wait_for_room()
@@ -190,40 +190,40 @@ class _FetchStream:
 
     async def _write(self, response: pb.StreamFetchResponse) -> None:
         await self._context.write(response)
-        self._spoke_s = self._loop.time()
+        self._sent_s = self._loop.time()
         if self._subscriptions.over:
-            self._reminder.cancel()
-            self._reminder = self._loop.call_later(LINGER_S, self._check_idle)
+            self._idle_timer.cancel()
+            self._idle_timer = self._loop.call_later(LINGER_S, self._check_idle)
 
     @property
-    def _quiet_s(self) -> float:
-        return self._loop.time() - self._spoke_s
+    def _idle_s(self) -> float:
+        return self._loop.time() - self._sent_s
 
     def _check_idle(self) -> None:
         """Check for idleness. Each call has one timer that restarts itself, so thousands of idle calls cost almost
         nothing.
         """
-        left_s = (LINGER_S if self._subscriptions.over else KEEPALIVE_S) - self._quiet_s
+        left_s = (LINGER_S if self._subscriptions.over else KEEPALIVE_S) - self._idle_s
         if left_s <= 0:
-            self._ask()
+            self._schedule()
             left_s = KEEPALIVE_S
-        self._reminder = self._loop.call_later(left_s, self._check_idle)
+        self._idle_timer = self._loop.call_later(left_s, self._check_idle)
 
     async def _next_response(self, max_bytes: int) -> pb.StreamFetchResponse:
         """Return the next response. It contains each partition at most once: a second read would return a whole batch
         where only part of one fits.
         """
         response, deadline_s = pb.StreamFetchResponse(), self._loop.time() + KEEPALIVE_S / 2
-        answer = FetchAnswer(self._form, min(max_bytes, self._credit), self._record_bytes)
+        state = FetchResponseState(self._form, min(max_bytes, self._credit), self._record_bytes)
         for _ in range(min(self._subscriptions.ready, PARTITIONS_MAX)):
             if not self._subscriptions.ready:
                 # The client has unsubscribed from the rest.
                 break
-            update = await self._subscriptions.take_update(max_bytes - answer.spent, self._reader)
+            update = await self._subscriptions.take_update(max_bytes - state.spent, self._reader)
             if update is None:
                 continue
             message = response.partitions.add()
-            await self._fetch.put(message, update.position, update.result, answer)
+            await self._fetch.put(message, update.position, update.result, state)
             if message.HasField("error"):
                 self._subscriptions.end(update)
             elif message.next_offset != update.result.next_offset:
@@ -233,8 +233,8 @@ class _FetchStream:
                     del response.partitions[-1]
                     break
             # Many partitions may each wait for the disk.
-            if answer.spent >= answer.max_bytes or self._loop.time() > deadline_s:
+            if state.spent >= state.max_bytes or self._loop.time() > deadline_s:
                 break
-        self._credit -= answer.spent
-        response.credit_spent_bytes = answer.spent
+        self._credit -= state.spent
+        response.credit_spent_bytes = state.spent
         return response

@@ -12,7 +12,7 @@ from ottla.errors import ErrorCode, OttlaError
 
 Context = grpc.aio.ServicerContext[Any, Any]
 
-MOST = 20_000
+MAX_STREAMS = 20_000
 STREAM_BYTES = 64 << 10
 """Memory that is reserved for each stream."""
 
@@ -26,24 +26,24 @@ class TooManyStreamsError(OttlaError):
 
 
 class StreamLimiter:
-    """Limits the open streams of one kind. memory: bytes that the process may use, None for no limit."""
+    """Limits the open streams of one kind to what fits into the process's `memory`, in bytes or None for no limit."""
 
     def __init__(self, memory: int | None) -> None:
-        self.most = MOST if memory is None else min(MOST, memory // STREAM_BYTES)
-        self.taken = 0
+        self.max_streams = MAX_STREAMS if memory is None else min(MAX_STREAMS, memory // STREAM_BYTES)
+        self.open_streams = 0
         self.round_limiter = RoundLimiter()
 
     @asynccontextmanager
     async def slot(self, context: Context, call: str) -> AsyncIterator[None]:
-        """Count one stream, or end the call if there are too many. call: the name of the method."""
-        if self.taken >= self.most:
+        """Count one stream of the method `call`, or end the call if there are too many."""
+        if self.open_streams >= self.max_streams:
             error = TooManyStreamsError(
-                f"this node already serves {self.taken} {call} calls: use fewer calls, or retry later"
+                f"this node already serves {self.open_streams} {call} calls: use fewer calls, or retry later"
             )
             await abort(context, error)
-        self.taken += 1
+        self.open_streams += 1
         try:
             await self.round_limiter.acquire()
             yield
         finally:
-            self.taken -= 1
+            self.open_streams -= 1

@@ -31,13 +31,14 @@ Context = grpc.aio.ServicerContext[pb.StreamPublishRequest, pb.StreamPublishResp
 
 
 class _PendingPublish(NamedTuple):
-    """A request that waits for its answer. refusal: the error if the request was refused before anything was sent."""
+    """A request that waits for its response."""
 
     publishes: list[PartitionPublish]
     outcomes: list[Outcome]
     size: int
     began_ns: int
     refusal: OttlaError | None = None
+    """The error if the request was refused before anything was sent."""
 
 
 async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
@@ -48,12 +49,12 @@ async def serve(publish: GrpcPublish, caller: Caller, context: Context) -> None:
     session = _PublishStream(publish, caller, context, memory)
     try:
         async with asyncio.TaskGroup() as tasks:
-            reading = tasks.create_task(session.read_publications())
+            reading = tasks.create_task(session.read_requests())
             refusal = await session.answer()
             reading.cancel()
     finally:
-        session.close_publish_stream()
-        memory.release_stream_memory()
+        session.close()
+        memory.release_all()
     if refusal is not None:
         await abort(context, refusal)
 
@@ -72,10 +73,10 @@ class _PublishStream:
         self._lingering: list[_PendingPublish] = []
         self._linger_timer: asyncio.TimerHandle | None = None
 
-    async def read_publications(self) -> None:
+    async def read_requests(self) -> None:
         """Read requests until the client ends the stream or one is invalid."""
         while True:
-            await self._in_flight.room()
+            await self._in_flight.wait_for_room()
             message: object = await self._context.read()
             if not isinstance(message, pb.StreamPublishRequest):
                 break
@@ -124,24 +125,24 @@ class _PublishStream:
 
     async def answer(self) -> OttlaError | None:
         """Write answers in the order of the requests. Returns the first error."""
-        while (waiting := await self._waiting.get()) is not None:
-            if waiting.refusal is not None:
-                return waiting.refusal
+        while (pending := await self._waiting.get()) is not None:
+            if pending.refusal is not None:
+                return pending.refusal
             offsets = []
-            for outcome in waiting.outcomes:
-                found = await outcome
-                if isinstance(found, OttlaError):
-                    return found
-                offsets.append(found)
+            for outcome in pending.outcomes:
+                result = await outcome
+                if isinstance(result, OttlaError):
+                    return result
+                offsets.append(result)
             response = pb.StreamPublishResponse()
             if offsets:
-                answer = self._publish.answer(waiting.publishes, offsets, waiting.began_ns)
-                response.published.CopyFrom(answer)
+                published = self._publish.answer(pending.publishes, offsets, pending.began_ns)
+                response.published.CopyFrom(published)
             await self._context.write(response)
-            self._in_flight.release(waiting.size)
+            self._in_flight.release(pending.size)
         return None
 
-    def close_publish_stream(self) -> None:
+    def close(self) -> None:
         """Stop sending. The client must retry what was not answered."""
         self._stop_lingering()
         for order in self._orders.values():

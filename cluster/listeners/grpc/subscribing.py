@@ -41,8 +41,8 @@ async def check_topics(
     known = metadata_view.image.topics_by_name
     missing = [topic for topic in topics if topic not in known]
     if pattern:
-        found = compiled(pattern)
-        if not any(found.fullmatch(name) and rights.may_consume(name) for name in known):
+        regex = compiled(pattern)
+        if not any(regex.fullmatch(name) and rights.may_consume(name) for name in known):
             raise UnknownTopicError(
                 f"no topic matches {pattern[:100]!r}: the pattern must match the whole name; create a topic first"
             )

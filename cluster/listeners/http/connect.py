@@ -13,11 +13,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import grpc
 from google.protobuf.message import Message
 
-from ottla.cluster.listeners.grpc.bounds import check_entries, check_within
+from ottla.cluster.listeners.grpc.bounds import check_entries, check_nested_limits
 from ottla.cluster.listeners.grpc.item_limits import Body
 from ottla.cluster.listeners.grpc.open_calls import OpenCalls
 from ottla.cluster.listeners.http.connect_errors import failure, refused
-from ottla.cluster.listeners.http.errors import BusyError, LateError
+from ottla.cluster.listeners.http.errors import BusyError, DeadlineExceededError
 from ottla.cluster.listeners.http.message_formats import FORMS, MessageFormat, unzipped
 from ottla.cluster.listeners.http.router import HttpRequest, HttpResponse
 from ottla.cluster.security.caller import Caller
@@ -39,13 +39,13 @@ ENCODINGS = ("identity", "gzip")
 
 
 class UnaryCall(NamedTuple):
-    """A method of ottla.v1. method: gets the caller, the request and the remaining seconds, if the caller has sent a
-    timeout; raises OttlaError. undelivered: called if the caller disconnects before it gets the answer.
-    """
+    """A method of ottla.v1 that is served over HTTP."""
 
     request: type[Message]
     method: Callable[[Caller, Any, float | None], Awaitable[Message]]
+    """Gets the caller, the request and the remaining seconds, if the caller has sent a timeout. Raises OttlaError."""
     undelivered: Callable[[Caller, Any, Any], None] | None = None
+    """Is called with the caller, the request and the response if the caller disconnects before it gets that."""
 
 
 class ConnectCalls:
@@ -60,31 +60,31 @@ class ConnectCalls:
         """Serve these calls from now on."""
         self._calls = calls
 
-    async def end_connect_calls(self) -> None:
+    async def close(self) -> None:
         """End all calls, so that their clients use other nodes."""
-        await self._open.end_open_calls()
+        await self._open.close()
 
     async def answer(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
         """Answer one request. Raises HttpPeerError."""
         if request.method != "POST":
-            said = f"{request.method} is not allowed here: use POST"
-            return failure(grpc.StatusCode.UNIMPLEMENTED, said, 405, [("Allow", "POST")])
+            reason = f"{request.method} is not allowed here: use POST"
+            return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 405, [("Allow", "POST")])
         form = _form_of(request.headers.get("content-type", ""))
         if form is None:
-            said = f"unsupported content-type: use {' or '.join(FORMS)}"
+            reason = f"unsupported content-type: use {' or '.join(FORMS)}"
             accepted = [("Accept-Post", ", ".join(FORMS))]
-            return failure(grpc.StatusCode.INVALID_ARGUMENT, said, 415, accepted)
+            return failure(grpc.StatusCode.INVALID_ARGUMENT, reason, 415, accepted)
         encoding = request.headers.get("content-encoding", "identity").lower()
         if encoding not in ENCODINGS:
-            said = "unsupported content-encoding: use gzip or identity"
-            return failure(grpc.StatusCode.UNIMPLEMENTED, said, 501, [("Accept-Encoding", "gzip")])
+            reason = "unsupported content-encoding: use gzip or identity"
+            return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 501, [("Accept-Encoding", "gzip")])
         try:
             if self._calls is None:
                 raise BusyError("this node is still starting: use another one")
             call = self._calls.get(request.path)
             if call is None:
-                said = f"there is no method {request.path}; the methods are {', '.join(self._calls)}"
-                return failure(grpc.StatusCode.UNIMPLEMENTED, said, 404)
+                reason = f"there is no method {request.path}; the methods are {', '.join(self._calls)}"
+                return failure(grpc.StatusCode.UNIMPLEMENTED, reason, 404)
             zipped = encoding == "gzip"
             return await self._serve(call, form, zipped, request.headers, sender)
         except OttlaError as error:
@@ -96,32 +96,32 @@ class ConnectCalls:
         now = asyncio.get_running_loop().time
         max_wait_s = _max_wait_s(headers)
         until_s = None if max_wait_s is None else now() + max_wait_s
-        body = await sender.body(form.most_bytes, headers.get("content-length", ""))
+        body = await sender.body(form.max_bytes, headers.get("content-length", ""))
         # Connect's clients do not compress an empty body.
         message = await self._read(call.request, form, body, zipped and bool(body))
         del body
         check_entries(message)
-        await check_within(message)
+        await check_nested_limits(message)
         left_s = None if until_s is None else until_s - now()
         if left_s is not None and left_s <= 0:
-            raise LateError("the call's timeout expired before it began")
+            raise DeadlineExceededError("the call's timeout expired before it began")
         if self._running >= CALLS_MAX:
             raise BusyError(f"this node is already serving {CALLS_MAX} calls over HTTP")
         self._running += 1
         try:
             async with asyncio.timeout_at(until_s) as limit:
                 work = self._open.finish(call.method(sender.caller, message, left_s))
-                answer = await sender.unless_gone(work)
+                result = await sender.unless_disconnected(work)
         except TimeoutError:
             if not limit.expired():
                 raise
-            raise LateError(f"there was no answer within {max_wait_s:g} s") from None
+            raise DeadlineExceededError(f"there was no answer within {max_wait_s:g} s") from None
         finally:
             self._running -= 1
         undelivered = None
         if call.undelivered is not None:
-            undelivered = partial(call.undelivered, sender.caller, message, answer)
-        written = await self._written(form, answer)
+            undelivered = partial(call.undelivered, sender.caller, message, result)
+        written = await self._encode(form, result)
         return HttpResponse(200, form.content_type, [written], undelivered=undelivered)
 
     async def _read(self, kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
@@ -129,20 +129,20 @@ class ConnectCalls:
             return form.read(kind, body)
         return await run_in_cpu_thread(_read, kind, form, body, zipped)
 
-    async def _written(self, form: MessageFormat, message: Message) -> bytes:
+    async def _encode(self, form: MessageFormat, message: Message) -> bytes:
         if message.ByteSize() <= MAX_BYTES_PER_STEP:
             return form.write(message)
         return await run_in_cpu_thread(form.write, message)
 
 
 def _read(kind: type[Message], form: MessageFormat, body: Body, zipped: bool) -> Message:
-    return form.read(kind, unzipped(body, form.most_bytes) if zipped else body)
+    return form.read(kind, unzipped(body, form.max_bytes) if zipped else body)
 
 
 def _form_of(content_type: str) -> MessageFormat | None:
     """Return the format of a content type. The only charset allowed is UTF-8."""
-    kind, _, more = content_type.lower().partition(";")
-    if more.replace(" ", "").replace('"', "") not in ("", "charset=utf-8"):
+    kind, _, parameters = content_type.lower().partition(";")
+    if parameters.replace(" ", "").replace('"', "") not in ("", "charset=utf-8"):
         return None
     return FORMS.get(kind.strip())
 

@@ -48,8 +48,8 @@ def failure(
 ) -> HttpResponse:
     """Return an error response for Connect's clients, with any `http_status`."""
     body: dict[str, Any] = {"code": code.name.lower(), "message": message}
-    if found := [_detail(each) for each in details]:
-        body["details"] = found
+    if encoded := [_detail(detail) for detail in details]:
+        body["details"] = encoded
     return HttpResponse(http_status, "application/json", [msgspec.json.encode(body) + b"\n"], headers)
 
 

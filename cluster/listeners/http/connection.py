@@ -23,9 +23,9 @@ HEAD_BYTES_MAX = 16 << 10
 FIRST_REQUEST_S = 10.0
 NEXT_REQUEST_S = 120.0
 """By default, Prometheus scrapes once a minute and keeps its connection."""
-ANSWER_S = 30.0
+WRITE_TIMEOUT_S = 30.0
 """Maximum time for the client to read a response, or one part of a stream."""
-LAST_BYTES_S = 2.0
+DISCARD_TIMEOUT_S = 2.0
 
 
 class HttpConnection:
@@ -35,15 +35,15 @@ class HttpConnection:
         self,
         reader: asyncio.StreamReader,
         writer: asyncio.StreamWriter,
-        site: HttpRouter,
+        router: HttpRouter,
         listener: str,
         budget: BodyBudget,
         unsent: SendBudget,
     ) -> None:
-        """listener: the listener's name. budget, unsent: limit the requests and responses of all connections."""
+        """All connections of the listener share `budget` for their requests and `unsent` for their responses."""
         self._reader = reader
         self._writer = writer
-        self._site = site
+        self._router = router
         self._budget = budget
         self._unsent = unsent
         host = (writer.get_extra_info("peername") or ("",))[0]
@@ -52,11 +52,11 @@ class HttpConnection:
         self._http = h11.Connection(h11.SERVER, max_incomplete_event_size=HEAD_BYTES_MAX)
         self._sender: HttpPeer | None = None
         """The sender of the current request, until its response is sent."""
-        self.answers = 0
+        self.responses_sent = 0
         """The number of sent responses."""
 
     @property
-    def asked(self) -> bool:
+    def is_busy(self) -> bool:
         """Whether a complete request is being answered, and the node does not wait for the client to read."""
         if self._sender is None or self._sender.sending:
             return False
@@ -76,13 +76,13 @@ class HttpConnection:
                 return
             if request is None:
                 return
-            response = ResponseWriter(self._http, self._writer, ANSWER_S)
+            response = ResponseWriter(self._http, self._writer, WRITE_TIMEOUT_S)
             sender = HttpPeer(self._http, self._reader, self._writer, self._caller, self._budget, response)
             self._sender = sender
             try:
                 answer = await self._answer(request, sender)
                 # If the handler did not read the whole body, the connection ends with the response.
-                last = not self._is_whole()
+                last = not self._is_request_complete()
                 if answer is not None:
                     with self._unsent.reserve(sender.caller.principal, self) as reservation:
                         answer = _within_budget(answer, reservation)
@@ -93,7 +93,7 @@ class HttpConnection:
             finally:
                 sender.forget()
                 self._sender = None
-            self.answers += 1
+            self.responses_sent += 1
             if last:
                 await self._discard_body()
             if last or self._http.our_state is not h11.DONE:
@@ -114,7 +114,7 @@ class HttpConnection:
             else:
                 return None
 
-    def _is_whole(self) -> bool:
+    def _is_request_complete(self) -> bool:
         if self._http.their_state is h11.SEND_BODY:
             with suppress(h11.RemoteProtocolError):
                 self._http.next_event()
@@ -122,7 +122,7 @@ class HttpConnection:
 
     async def _answer(self, request: HttpRequest, sender: HttpPeer) -> HttpResponse | None:
         try:
-            return await self._site.answer(request, sender)
+            return await self._router.answer(request, sender)
         except HttpPeerError:
             raise
         except Exception as error:
@@ -138,22 +138,22 @@ class HttpConnection:
         if self._http.our_state in (h11.IDLE, h11.SEND_RESPONSE):
             await self._send(refusal(status, reason), last=True)
 
-    async def _send(self, answer: HttpResponse, *, last: bool, head_only: bool = False) -> None:
-        headers = list(answer.headers)
-        if answer.status != HTTPStatus.NOT_MODIFIED:
-            headers.append(("Content-Length", str(sum(map(len, answer.body)))))
+    async def _send(self, response: HttpResponse, *, last: bool, head_only: bool = False) -> None:
+        headers = list(response.headers)
+        if response.status != HTTPStatus.NOT_MODIFIED:
+            headers.append(("Content-Length", str(sum(map(len, response.body)))))
         if last:
             headers.append(("Connection", "close"))
-        response = ResponseWriter(self._http, self._writer, ANSWER_S)
+        writer = ResponseWriter(self._http, self._writer, WRITE_TIMEOUT_S)
         try:
-            if answer.undelivered is not None and self._reader.at_eof():
+            if response.undelivered is not None and self._reader.at_eof():
                 raise ConnectionResetError("the client has disconnected")
-            async with asyncio.timeout(ANSWER_S):
-                body = () if head_only else answer.body
-                await response.send_response(answer.status, answer.content_type, headers, body)
+            async with asyncio.timeout(WRITE_TIMEOUT_S):
+                body = () if head_only else response.body
+                await writer.send_response(response.status, response.content_type, headers, body)
         except BaseException:
-            if answer.undelivered is not None:
-                answer.undelivered()
+            if response.undelivered is not None:
+                response.undelivered()
             raise
 
     async def _discard_body(self) -> None:
@@ -161,18 +161,18 @@ class HttpConnection:
         if self._writer.can_write_eof():
             self._writer.write_eof()
         with suppress(TimeoutError):
-            async with asyncio.timeout(LAST_BYTES_S):
+            async with asyncio.timeout(DISCARD_TIMEOUT_S):
                 while await self._reader.read(READ_BYTES):
                     pass
 
 
-def _within_budget(answer: HttpResponse, reservation: Reservation) -> HttpResponse:
+def _within_budget(response: HttpResponse, reservation: Reservation) -> HttpResponse:
     """Count a response with records, or take them back and return a refusal."""
-    if answer.undelivered is not None:
+    if response.undelivered is not None:
         try:
-            reservation.resize_or_refuse(sum(map(len, answer.body)))
+            reservation.resize_or_refuse(sum(map(len, response.body)))
         except UnreadResponsesError as error:
-            answer.undelivered()
-            response = refused(error)
-            return response._replace(headers=(*answer.headers, *response.headers))
-    return answer
+            response.undelivered()
+            rejection = refused(error)
+            return rejection._replace(headers=(*response.headers, *rejection.headers))
+    return response

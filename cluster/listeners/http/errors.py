@@ -10,7 +10,7 @@ class BusyError(OttlaError):
     retriable = True
 
 
-class LateError(OttlaError):
+class DeadlineExceededError(OttlaError):
     """The caller's timeout has expired. The call may or may not have been processed."""
 
     code = ErrorCode.REQUEST_TIMED_OUT

@@ -27,7 +27,7 @@ class StartupPage:
     """Reports whether the node has caught up since its start, for the next step of a rolling restart."""
 
     def __init__(self, readiness: Readiness | None, *, hides_reason: bool) -> None:
-        """readiness: None while the broker starts. hides_reason: see `ReadyStatePage`."""
+        """`readiness` is None while the broker starts. A node with security hides the reason (`ReadyStatePage`)."""
         self._readiness = readiness
         self._hides_reason = hides_reason
 
@@ -42,7 +42,7 @@ class ReadyStatePage:
     """Replaces the other pages for /readyz on a node with security: it needs no login, and reasons may name topics."""
 
     def __init__(self, readiness: Readiness | None = None) -> None:
-        """readiness: None while the broker starts."""
+        """`readiness` is None while the broker starts."""
         self._readiness = readiness
 
     async def get(self, _request: HttpRequest, /) -> HttpResponse:

@@ -12,7 +12,7 @@ class AllowedHosts:
     """Accepts requests to this node's names, and rejects those with a foreign name."""
 
     def __init__(self, names: Iterable[str]) -> None:
-        """names: allowed besides addresses, `localhost` and names without a dot."""
+        """Allow these names, besides addresses, `localhost` and names without a dot."""
         self._names = frozenset(_plain(name) for name in names if name.strip())
 
     def passes(self, host: str) -> bool:

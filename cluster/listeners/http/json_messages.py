@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 from ottla.cluster.listeners.grpc.item_limits import Body
 from ottla.kraft.metadata.errors import InvalidRequestError
 
-SHOWN = 60
+SHOWN_CHARS_MAX = 60
 """Maximum number of characters of a client's input in an error message."""
 WELL_KNOWN = "google.protobuf."
 """Prefix of the types whose JSON differs from their fields."""
@@ -30,46 +30,46 @@ def read_json(kind: type[M], body: Body) -> M:
     """Decode a message. Raises InvalidRequestError with the position, also for unknown fields."""
     try:
         # `json.loads` would also accept bytes in UTF-16, which the size check does not understand.
-        found = json.loads(str(body, "utf-8"), object_pairs_hook=_unique_fields)
+        document = json.loads(str(body, "utf-8"), object_pairs_hook=_unique_fields)
     except (ValueError, RecursionError) as error:
         raise InvalidRequestError(f"the body is not valid JSON: {_shown(str(error))}") from None
     message = kind()
-    _fill(message, found, cast("Descriptor", kind.DESCRIPTOR).name)
+    _fill(message, document, cast("Descriptor", kind.DESCRIPTOR).name)
     return message
 
 
 def _unique_fields(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    found = dict(pairs)
-    if len(found) < len(pairs):
-        raise ValueError(f"duplicate field among {_shown(', '.join(found))}")
-    return found
+    fields = dict(pairs)
+    if len(fields) < len(pairs):
+        raise ValueError(f"duplicate field among {_shown(', '.join(fields))}")
+    return fields
 
 
-def _fill(message: Message, found: object, path: str) -> None:
-    """Set the fields of a message. path: the position for error messages."""
-    if not isinstance(found, dict):
-        raise InvalidRequestError(f"{path} must be an object, not {_shown(found)}")
+def _fill(message: Message, document: object, path: str) -> None:
+    """Set the fields of a message. Errors name its position by `path`."""
+    if not isinstance(document, dict):
+        raise InvalidRequestError(f"{path} must be an object, not {_shown(document)}")
     fields = _fields(cast("Descriptor", message.DESCRIPTOR))
-    for name, value in found.items():
+    for name, value in document.items():
         field = fields.get(name)
         if field is None:
-            there = ", ".join(dict.fromkeys(each.json_name for each in fields.values()))
-            raise InvalidRequestError(f"{path} has no field {_shown(name)}; its fields are {there}")
+            names = ", ".join(dict.fromkeys(known.json_name for known in fields.values()))
+            raise InvalidRequestError(f"{path} has no field {_shown(name)}; its fields are {names}")
         if value is None:
             continue
         where = f"{path}.{name}"
         try:
             _set(message, field, value, where)
         except (json_format.ParseError, ValueError, TypeError) as error:
-            said = _shown(str(error))
-            raise InvalidRequestError(f"{where} cannot be {_shown(value)}: {said}") from None
+            reason = _shown(str(error))
+            raise InvalidRequestError(f"{where} cannot be {_shown(value)}: {reason}") from None
 
 
 def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> None:
     kind = field.message_type
     is_text = field.type in (field.TYPE_STRING, field.TYPE_BYTES)
     if not is_text and (kind is None or kind.full_name.startswith(WELL_KNOWN)):
-        if isinstance(value, str) and len(value) > SHOWN:
+        if isinstance(value, str) and len(value) > SHOWN_CHARS_MAX:
             raise ValueError("it is too long")
         json_format.ParseDict({field.json_name: value}, message)
         return
@@ -77,12 +77,12 @@ def _set(message: Message, field: FieldDescriptor, value: Any, where: str) -> No
         raise TypeError("a list is needed")
     target = getattr(message, field.name)
     if is_text and field.is_repeated:
-        target.extend(_text(field, each) for each in value)
+        target.extend(_text(field, item) for item in value)
     elif is_text:
         setattr(message, field.name, _text(field, value))
     elif field.is_repeated:
-        for index, each in enumerate(value):
-            _fill(target.add(), each, f"{where}[{index}]")
+        for index, item in enumerate(value):
+            _fill(target.add(), item, f"{where}[{index}]")
     else:
         target.SetInParent()
         _fill(target, value, where)
@@ -106,7 +106,7 @@ def _text(field: FieldDescriptor, value: object) -> str | bytes:
 def _fields(kind: Descriptor) -> Mapping[str, FieldDescriptor]:
     """Return the fields by both names that JSON allows."""
     fields: Iterable[FieldDescriptor] = kind.fields
-    return {name: each for each in fields for name in (each.json_name, each.name)}
+    return {name: field for field in fields for name in (field.json_name, field.name)}
 
 
 def _shown(value: object) -> str:
@@ -114,5 +114,5 @@ def _shown(value: object) -> str:
     if isinstance(value, dict | list):
         return "an object" if isinstance(value, dict) else "a list"
     text = value if isinstance(value, str) else json.dumps(value)
-    piece = text[:SHOWN].encode(errors="backslashreplace").decode()
-    return f"{piece}..." if len(text) > SHOWN else piece
+    piece = text[:SHOWN_CHARS_MAX].encode(errors="backslashreplace").decode()
+    return f"{piece}..." if len(text) > SHOWN_CHARS_MAX else piece

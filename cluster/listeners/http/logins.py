@@ -17,7 +17,7 @@ OPEN_PATHS = ("/livez", "/readyz", "/startupz")
 
 
 class HttpLogins:
-    """Identifies the senders of requests. security: by listener."""
+    """Identifies the senders of requests, with the security of the listener that has received them."""
 
     def __init__(self, security: Mapping[str, ListenerSecurity]) -> None:
         self._security = security
@@ -33,7 +33,9 @@ class HttpLogins:
             return refused(error)
         except LoginFailedError as error:
             schemes = () if security.authenticator is None else security.authenticator.schemes
-            return refused(error)._replace(headers=[("WWW-Authenticate", f'{it} realm="ottla"') for it in schemes])
+            return refused(error)._replace(
+                headers=[("WWW-Authenticate", f'{scheme} realm="ottla"') for scheme in schemes]
+            )
         sender.caller = sender.caller._replace(principal=login.principal)
         return None
 

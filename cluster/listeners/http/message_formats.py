@@ -26,7 +26,7 @@ class MessageFormat(Protocol):
     """Encodes and decodes messages in one format."""
 
     content_type: str
-    most_bytes: int
+    max_bytes: int
 
     def read(self, kind: type[M], body: Body) -> M:
         """Decode a message. Raises InvalidRequestError, TooManyItemsError."""
@@ -41,7 +41,7 @@ class ProtobufFormat:
     """Binary protobuf, as over gRPC."""
 
     content_type = "application/proto"
-    most_bytes = MAX_MESSAGE_BYTES
+    max_bytes = MAX_MESSAGE_BYTES
 
     def read(self, kind: type[M], body: Body) -> M:
         """Decode a message."""
@@ -60,7 +60,7 @@ class JsonFormat:
     """Protobuf's JSON mapping, for curl and scripts."""
 
     content_type = "application/json"
-    most_bytes = JSON_BYTES_MAX
+    max_bytes = JSON_BYTES_MAX
 
     def read(self, kind: type[M], body: Body) -> M:
         """Decode a message."""
@@ -69,22 +69,22 @@ class JsonFormat:
 
     def write(self, message: Message) -> bytes:
         """Encode a message, including zeros: a client that reads an offset should find it."""
-        found = json_format.MessageToDict(message, always_print_fields_with_no_presence=True)
-        return msgspec.json.encode(found) + b"\n"
+        fields = json_format.MessageToDict(message, always_print_fields_with_no_presence=True)
+        return msgspec.json.encode(fields) + b"\n"
 
 
-FORMS: dict[str, MessageFormat] = {each.content_type: each for each in (JsonFormat(), ProtobufFormat())}
+FORMS: dict[str, MessageFormat] = {form.content_type: form for form in (JsonFormat(), ProtobufFormat())}
 
 
-def unzipped(body: Body, most_bytes: int) -> bytes:
-    """Decompress a gzip body, but no more than `most_bytes`. Raises the errors of `MessageFormat.read`."""
-    unpacking = zlib.decompressobj(GZIP)
+def unzipped(body: Body, max_bytes: int) -> bytes:
+    """Decompress a gzip body, but no more than `max_bytes`. Raises the errors of `MessageFormat.read`."""
+    decompressor = zlib.decompressobj(GZIP)
     try:
-        found = unpacking.decompress(body, most_bytes + 1)
+        data = decompressor.decompress(body, max_bytes + 1)
     except zlib.error as error:
         raise InvalidRequestError(f"the body is not compressed with gzip: {error}") from None
-    if len(found) > most_bytes:
-        raise TooManyItemsError(f"the decompressed body exceeds {most_bytes} bytes: split it into several requests")
-    if not unpacking.eof or unpacking.unused_data:
+    if len(data) > max_bytes:
+        raise TooManyItemsError(f"the decompressed body exceeds {max_bytes} bytes: split it into several requests")
+    if not decompressor.eof or decompressor.unused_data:
         raise InvalidRequestError("the body is not a single complete gzip member")
-    return found
+    return data

@@ -18,23 +18,23 @@ class AllowedOrigins:
     """Adds the CORS headers that allow web pages to call this node."""
 
     def __init__(self, origins: Iterable[str]) -> None:
-        """origins: such as `https://shop.example`, with a port unless it is the scheme's default."""
-        self._origins = frozenset(each.lower() for each in origins)
+        """An origin looks like `https://shop.example`, with a port unless it is the scheme's default."""
+        self._origins = frozenset(origin.lower() for origin in origins)
 
-    def headers(self, asked: Mapping[str, str]) -> list[tuple[str, str]]:
-        """Return the CORS headers for every response. asked: the headers of its request."""
+    def headers(self, request_headers: Mapping[str, str]) -> list[tuple[str, str]]:
+        """Return the CORS headers that every response to such a request gets."""
         if not self._origins:
             return []
         # Caches must not return the response for one page to another.
         vary = ("Vary", "Origin")
-        if not self._allows(asked):
+        if not self._allows(request_headers):
             return [vary]
-        return [vary, ("Access-Control-Allow-Origin", asked["origin"])]
+        return [vary, ("Access-Control-Allow-Origin", request_headers["origin"])]
 
-    def preflight_headers(self, method: str, asked: Mapping[str, str]) -> list[tuple[str, str]]:
+    def preflight_headers(self, method: str, request_headers: Mapping[str, str]) -> list[tuple[str, str]]:
         """Return the permission for a preflight request; nothing for other requests or foreign origins."""
-        is_preflight = method == "OPTIONS" and "access-control-request-method" in asked
-        if not (is_preflight and self._allows(asked)):
+        is_preflight = method == "OPTIONS" and "access-control-request-method" in request_headers
+        if not (is_preflight and self._allows(request_headers)):
             return []
         return [
             ("Access-Control-Allow-Methods", "GET, POST"),
@@ -42,5 +42,5 @@ class AllowedOrigins:
             ("Access-Control-Max-Age", str(PERMISSION_S)),
         ]
 
-    def _allows(self, asked: Mapping[str, str]) -> bool:
-        return asked.get("origin", "") in self._origins
+    def _allows(self, request_headers: Mapping[str, str]) -> bool:
+        return request_headers.get("origin", "") in self._origins

@@ -36,7 +36,7 @@ class HttpPeer:
         budget: BodyBudget,
         response: ResponseWriter,
     ) -> None:
-        """response: for a handler that streams its response."""
+        """A handler that streams its response writes it to `response`."""
         self.response = response
         self.caller = caller
         self._http = http
@@ -52,19 +52,19 @@ class HttpPeer:
         """The client's connection."""
         return self._writer.transport
 
-    async def body(self, most_bytes: int, declared: str) -> bytearray:
-        """Return the whole body. declared: its Content-Length, if present. Raises HttpPeerError, TooManyItemsError,
+    async def body(self, max_bytes: int, declared: str) -> bytearray:
+        """Return the whole body. `declared` is its Content-Length, or empty. Raises HttpPeerError, TooManyItemsError,
         BusyError.
         """
         # h11 has already checked that this is a number.
-        if int(declared or 0) > most_bytes:
-            raise TooManyItemsError(_too_long(most_bytes))
+        if int(declared or 0) > max_bytes:
+            raise TooManyItemsError(_too_long(max_bytes))
         if self._http.they_are_waiting_for_100_continue:
             self._writer.write(self._http.send(CONTINUE) or b"")
         self.sending = True
         try:
             async with asyncio.timeout(BODY_S):
-                return await self._received(most_bytes)
+                return await self._receive_body(max_bytes)
         except h11.RemoteProtocolError as error:
             raise HttpPeerError(str(error)) from None
         except OSError as error:
@@ -72,26 +72,27 @@ class HttpPeer:
         finally:
             self.sending = False
 
-    async def _received(self, most_bytes: int) -> bytearray:
-        found = bytearray()
+    async def _receive_body(self, max_bytes: int) -> bytearray:
+        body = bytearray()
         while True:
             event = self._http.next_event()
             if event is h11.NEED_DATA:
                 self._http.receive_data(await self._reader.read(READ_BYTES))
             elif isinstance(event, h11.Data):
-                found += event.data
-                if len(found) > most_bytes:
-                    raise TooManyItemsError(_too_long(most_bytes))
-                if not self._budget.resize_body(self._held_bytes, len(found)):
+                body += event.data
+                if len(body) > max_bytes:
+                    raise TooManyItemsError(_too_long(max_bytes))
+                if not self._budget.resize_body(self._held_bytes, len(body)):
                     raise BusyError("this node is receiving too many long requests")
-                self._held_bytes = len(found)
+                self._held_bytes = len(body)
             else:
-                return found
+                return body
 
-    async def unless_gone(self, work: Coroutine[Any, Any, T]) -> T:
+    async def unless_disconnected(self, work: Coroutine[Any, Any, T]) -> T:
         """Return the result of `work`. If the client disconnects, cancel `work` and raise HttpPeerError."""
         loop = asyncio.get_running_loop()
-        tasks = working, _ = loop.create_task(work), loop.create_task(self._leave())
+        # No task group: it would wrap the errors of `work` in an ExceptionGroup. Both tasks are awaited below.
+        tasks = working, _ = loop.create_task(work), loop.create_task(self._wait_for_disconnect())
         try:
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
         finally:
@@ -102,7 +103,7 @@ class HttpPeer:
             raise HttpPeerError("the client has disconnected")
         return working.result()
 
-    async def _leave(self) -> None:
+    async def _wait_for_disconnect(self) -> None:
         """Wait until the client closes the connection. Data that it sends meanwhile belongs to its next request."""
         try:
             while data := await self._reader.read(READ_BYTES):
@@ -119,5 +120,5 @@ class HttpPeer:
         self._held_bytes = 0
 
 
-def _too_long(most_bytes: int) -> str:
-    return f"the body exceeds the maximum of {most_bytes} bytes: split it into several requests"
+def _too_long(max_bytes: int) -> str:
+    return f"the body exceeds the maximum of {max_bytes} bytes: split it into several requests"

@@ -15,7 +15,7 @@ class ResponseWriter:
     """Writes the head, the parts of the body and the end of a response."""
 
     def __init__(self, http: h11.Connection, writer: asyncio.StreamWriter, read_within_s: float) -> None:
-        """read_within_s: the time for the client to read one part."""
+        """The client must read each part within `read_within_s`."""
         self._http = http
         self._writer = writer
         self._read_within_s = read_within_s
@@ -27,7 +27,7 @@ class ResponseWriter:
     ) -> None:
         """Write a whole response. Raises OSError, including TimeoutError."""
         if sum(map(len, body)) <= ONE_WRITE_BYTES:
-            parts = [h11.Data(data=each) for each in body if each]
+            parts = [h11.Data(data=part) for part in body if part]
             self._write(self._head(status, content_type, headers), *parts, h11.EndOfMessage())
             await self._drain()
             # Other connections must get their turn between pipelined requests.
@@ -49,8 +49,8 @@ class ResponseWriter:
             "Cache-Control": "no-store",
             "X-Content-Type-Options": "nosniff",
         }
-        given = dict(headers)
-        all_headers = [*(each for each in standard.items() if each[0] not in given), *headers]
+        explicit = dict(headers)
+        all_headers = [*(header for header in standard.items() if header[0] not in explicit), *headers]
         self.has_begun = True
         return h11.Response(status_code=status, headers=all_headers, reason=HTTPStatus(status).phrase.encode())
 
@@ -74,5 +74,5 @@ class ResponseWriter:
     def _write(self, *events: h11.Event) -> None:
         if self._writer.is_closing():
             raise ConnectionResetError("the client has disconnected")
-        if data := b"".join(self._http.send(each) or b"" for each in events):
+        if data := b"".join(self._http.send(event) or b"" for event in events):
             self._writer.write(data)

@@ -18,28 +18,30 @@ JSON = "application/json; charset=utf-8"
 
 
 class HttpRequest(NamedTuple):
-    """A request. headers: by lower-case name; a repeated header has its last value. listener: the name of the listener
-    that received it. caller: the client; the router sets it for pages.
-    """
+    """The head of a request. Its body is read from the `HttpPeer`."""
 
     method: str
     path: str
     query: str
     headers: Mapping[str, str]
+    """The headers by lower-case name. A repeated header has its last value."""
     listener: str
+    """The name of the listener that received the request."""
     caller: Caller | None = None
+    """The client. The router sets it for pages."""
 
 
 class HttpResponse(NamedTuple):
-    """A response. body: in pieces, so that a long one is not copied. headers: besides the standard ones. undelivered:
-    called if the client disconnects before all was sent.
-    """
+    """A complete response."""
 
     status: int
     content_type: str
     body: Sequence[bytes]
+    """The body in pieces, so that a long one is not copied."""
     headers: Sequence[tuple[str, str]] = ()
+    """The headers besides the standard ones."""
     undelivered: Callable[[], None] | None = None
+    """Is called if the client disconnects before all was sent."""
 
 
 class HttpPage(Protocol):
@@ -90,7 +92,7 @@ class HttpRouter:
         logins: LoginCheck | None = None,
         console: WebConsole | None = None,
     ) -> None:
-        """origins: web pages that may send requests; None for no pages."""
+        """Without `origins`, no web page of another origin may send requests."""
         self._hosts = hosts
         self._logins = logins
         self._origins = origins or AllowedOrigins([])
@@ -105,9 +107,9 @@ class HttpRouter:
         is_own_host = self._hosts.passes(request.headers.get("host", ""))
         if is_own_host and self._console is not None and self._console.has_path(request.path):
             return await self._console.answer(request, sender)
-        answer = await self._find(request, sender)
-        more = self._origins.headers(request.headers)
-        return answer._replace(headers=(*answer.headers, *more)) if more else answer
+        response = await self._find(request, sender)
+        cors_headers = self._origins.headers(request.headers)
+        return response._replace(headers=(*response.headers, *cors_headers)) if cors_headers else response
 
     async def _find(self, request: HttpRequest, sender: "HttpPeer") -> HttpResponse:
         """Return 421 for a foreign Host (RFC 9110, 15.5.20), 405 for methods other than GET and HEAD, 404 for unknown

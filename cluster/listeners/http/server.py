@@ -24,7 +24,7 @@ BUFFER_BYTES = 16 << 10
 
 
 class HttpListener:
-    """One HTTP listener. The constructor binds its port; connections are refused until `run_listener`."""
+    """One HTTP listener. The constructor binds its port; connections are refused until `run`."""
 
     def __init__(
         self, endpoint: Endpoint, security: ListenerSecurity | None = None, unsent: SendBudget | None = None
@@ -36,11 +36,11 @@ class HttpListener:
         self.port = self._listening.number
         self._budget = BodyBudget()
         self._unsent = unsent or SendBudget()
-        self._exchanges: dict[HttpConnection, asyncio.WriteTransport] = {}
+        self._connections: dict[HttpConnection, asyncio.WriteTransport] = {}
         self.opened = asyncio.Event()
         """Set when the listener accepts connections."""
 
-    async def run_listener(self, site: HttpRouter) -> None:
+    async def run(self, router: HttpRouter) -> None:
         """Serve until cancelled. Raises ListenerError if another process now listens on the port."""
         # This imports h11, which only nodes with an HTTP listener need.
         from ottla.cluster.listeners.http.connection import HttpConnection
@@ -48,8 +48,8 @@ class HttpListener:
         async with asyncio.TaskGroup() as tasks:
 
             def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-                exchange = HttpConnection(reader, writer, site, self.endpoint.name, self._budget, self._unsent)
-                tasks.create_task(self._serve(exchange, writer))
+                connection = HttpConnection(reader, writer, router, self.endpoint.name, self._budget, self._unsent)
+                tasks.create_task(self._serve(connection, writer))
 
             await self._listening.start_accepting(
                 lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(BUFFER_BYTES), accept)
@@ -61,11 +61,11 @@ class HttpListener:
             finally:
                 self._listening.stop_accepting()
 
-    async def _serve(self, exchange: "HttpConnection", writer: asyncio.StreamWriter) -> None:
+    async def _serve(self, connection: "HttpConnection", writer: asyncio.StreamWriter) -> None:
         try:
             if self._has_room():
-                self._exchanges[exchange] = writer.transport
-                await exchange.serve_requests()
+                self._connections[connection] = writer.transport
+                await connection.serve_requests()
         except OSError:
             # `close` would keep the socket until a client that does not read has received everything.
             writer.transport.abort()
@@ -73,18 +73,20 @@ class HttpListener:
             # A bug must only cost this client its connection.
             log.exception("request failed")
         finally:
-            self._exchanges.pop(exchange, None)
+            self._connections.pop(connection, None)
             writer.close()
 
     def _has_room(self) -> bool:
         """Return whether there is room for a new connection. At the limit, the address with the most idle connections
         loses the one with the fewest requests: idle connections must not block health checks or other addresses.
         """
-        if len(self._exchanges) < CONNECTIONS_MAX:
+        if len(self._connections) < CONNECTIONS_MAX:
             return True
-        silent = [exchange for exchange in self._exchanges if not exchange.asked]
-        if not silent:
+        idle = [connection for connection in self._connections if not connection.is_busy]
+        if not idle:
             return False
-        shares = Counter(exchange.address for exchange in silent)
-        self._exchanges.pop(min(silent, key=lambda exchange: (-shares[exchange.address], exchange.answers))).abort()
+        shares = Counter(connection.address for connection in idle)
+        self._connections.pop(
+            min(idle, key=lambda connection: (-shares[connection.address], connection.responses_sent))
+        ).abort()
         return True

@@ -1,1 +1,4 @@
-"""The Kafka listener: reads requests and sends the answers in request order."""
+"""The Kafka listener, which reads requests and sends the responses in request order.
+
+Start with `connection.py`. `apis/table.py` names the handler of each request, and `guards` authorizes it.
+"""

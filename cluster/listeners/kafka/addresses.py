@@ -20,16 +20,16 @@ def kafka_endpoint(image: MetadataImage, node_id: int, listener: str) -> BrokerE
     """Return the result of `kafka_listener` for a response. Responses have separate fields for host and port, so an
     IPv6 address has no brackets.
     """
-    found = kafka_listener(image, node_id, listener)
-    return None if found is None else BrokerEndpoint(found.host.strip("[]"), found.port)
+    endpoint = kafka_listener(image, node_id, listener)
+    return None if endpoint is None else BrokerEndpoint(endpoint.host.strip("[]"), endpoint.port)
 
 
 def node_endpoints(image: MetadataImage, node_ids: set[int], listener: str) -> list[NodeEndpoint]:
     """Return the endpoints of all nodes that have a Kafka listener (KIP-951)."""
-    found = []
+    endpoints = []
     for node_id in sorted(node_ids):
         endpoint = kafka_endpoint(image, node_id, listener)
         if endpoint is not None:
             rack = image.brokers[node_id].rack
-            found.append(NodeEndpoint(node_id, endpoint.host, endpoint.port, rack or None))
-    return found
+            endpoints.append(NodeEndpoint(node_id, endpoint.host, endpoint.port, rack or None))
+    return endpoints

@@ -37,7 +37,7 @@ class ReceiveBudget:
             if self._favoured is receiver:
                 self._favoured = None
         if self.held_bytes <= self._limit_bytes:
-            self._let_all()
+            self._resume_all()
             return True
         if held_bytes and self._favoured is None and not self._starved:
             self._favoured = receiver
@@ -55,7 +55,7 @@ class ReceiveBudget:
             del self._starved[self._favoured]
             self._favoured.resume_reading()
 
-    def _let_all(self) -> None:
+    def _resume_all(self) -> None:
         self._favoured = None
         starved, self._starved = self._starved, {}
         for receiver in starved:

@@ -41,12 +41,12 @@ _LENGTH = struct.Struct(">i")
 MAX_IN_FLIGHT = 256
 SOFTWARE_MAX = 50
 # Maximum size of requests without records: decoding them blocks the event loop.
-OTHERS_MAX_BYTES = 8 << 20
+NON_PRODUCE_MAX_BYTES = 8 << 20
 # Size of unsent responses above which no new request begins. Above it, they also count towards the shared limit.
 WRITE_HIGH_WATER = 256 << 10
 # Requests that wait for other members of a group.
-WAITING = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP)
-NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {int(ApiKey.FETCH): "FetchConsumer"}
+REBALANCE_APIS = (ApiKey.JOIN_GROUP, ApiKey.SYNC_GROUP)
+METRIC_NAMES = {int(key): key.name.title().replace("_", "") for key in ApiKey} | {int(ApiKey.FETCH): "FetchConsumer"}
 """The names of requests in metrics."""
 LEAVE_GROUP, FETCH = ApiKey.LEAVE_GROUP.to_bytes(2), ApiKey.FETCH.to_bytes(2)
 
@@ -155,7 +155,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     @property
     def session_expired(self) -> bool:
-        """Return False: a connection without a login has no session."""
+        """Whether the login has expired. A connection without a login never expires."""
         return False
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -169,7 +169,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         if refusal is not None:
             if self.listener.error_log.due(self.host, self.active_s) is not None:
                 log.warning("connection refused", peer=self.host, reason=refusal)
-            self.close_connection()
+            self.close()
             return
         self._transport.set_write_buffer_limits(high=WRITE_HIGH_WATER)
 
@@ -245,18 +245,18 @@ class KafkaConnection(asyncio.BufferedProtocol):
 
     def refuse(self, reason: str) -> None:
         """Log the error and close the connection: after an invalid request the rest of the stream cannot be trusted."""
-        kept_back = self.listener.error_log.due(self.host, self.listener.now_s())
-        if kept_back is not None:
+        suppressed = self.listener.error_log.due(self.host, self.listener.now_s())
+        if suppressed is not None:
             log.warning(
                 "connection closed: bad request",
                 peer=self.host,
                 client=self.caller.client_id,
                 reason=reason,
-                **({"since_the_last_line": kept_back} if kept_back else {}),
+                **({"since_the_last_line": suppressed} if suppressed else {}),
             )
-        self.close_connection()
+        self.close()
 
-    def close_connection(self) -> None:
+    def close(self) -> None:
         """Close the connection."""
         if self._transport is not None:
             self._transport.close()
@@ -279,11 +279,11 @@ class KafkaConnection(asyncio.BufferedProtocol):
         slot.answer(pieces)
         if close and not self._running:
             self._send_responses()
-            self.close_connection()
+            self.close()
 
     def record_duration(self, api_key: int, duration_ns: int) -> None:
         """Record the duration of a request."""
-        self.listener.requests.record_duration(NAMES[api_key], duration_ns)
+        self.listener.requests.record_duration(METRIC_NAMES[api_key], duration_ns)
 
     def answered(self) -> None:
         """Send available responses. Those that become available together are sent with one system call, because the
@@ -362,7 +362,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
         otherwise stay in the group until all other members have joined, and they would then wait for it.
         """
         slots, queued = self._slots, self._queued
-        return bool(slots and slots[-1].api_key in WAITING and queued and queued[0][:2] == LEAVE_GROUP)
+        return bool(slots and slots[-1].api_key in REBALANCE_APIS and queued and queued[0][:2] == LEAVE_GROUP)
 
     def _pause_or_resume_reading(self) -> None:
         behind = bool(self._queued) or self._input == "starved" or self._muted is not None
@@ -377,15 +377,15 @@ class KafkaConnection(asyncio.BufferedProtocol):
     def _dispatch_request(self, frame: memoryview) -> None:
         listener = self.listener
         header = listener.dispatcher.header(frame)
-        if len(frame) > OTHERS_MAX_BYTES and header.api_key != ApiKey.PRODUCE:
+        if len(frame) > NON_PRODUCE_MAX_BYTES and header.api_key != ApiKey.PRODUCE:
             raise WireError(
                 f"a {ApiKey(header.api_key).name} request of {len(frame)} bytes; only Produce may be longer than "
-                f"{OTHERS_MAX_BYTES}"
+                f"{NON_PRODUCE_MAX_BYTES}"
             )
         client = self._client(header)
         if header.api_key == ApiKey.PRODUCE:
             rest = listener.dispatcher.produce.handle_produce(
-                client, header, frame, self._slot(header.api_key), self.close_connection
+                client, header, frame, self._slot(header.api_key), self.close
             )
             if rest is not None:
                 self._running += 1
@@ -411,16 +411,16 @@ class KafkaConnection(asyncio.BufferedProtocol):
         self._running += 1
         return True
 
-    def idle_poll_ended(self, wait: IdlePollWait, answer: bytes | None) -> None:
+    def idle_poll_ended(self, wait: IdlePollWait, response: bytes | None) -> None:
         """Send the answer after the wait, or process the poll as a normal Fetch if there is none."""
-        if answer is None:
+        if response is None:
             slot = self._slot(ApiKey.FETCH)
             self.listener.round_limiter.call(partial(self._fetch_after_idle_poll, wait.frame, slot))
             return
         self._running -= 1
         self.record_duration(ApiKey.FETCH, perf_counter_ns() - wait.began_ns)
         if self._transport is not None and not self._transport.is_closing():
-            self._transport.write(answer)
+            self._transport.write(response)
         if self._queued:
             self._process_requests()
 
@@ -434,7 +434,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
             await rest
         except Exception:
             log.exception("request failed", api=ApiKey.PRODUCE)
-            self.close_connection()
+            self.close()
         self._running -= 1
         self._process_requests()
 
@@ -456,7 +456,7 @@ class KafkaConnection(asyncio.BufferedProtocol):
                 self.is_librdkafka = is_librdkafka(software)
                 self.software = f"{software.name[:SOFTWARE_MAX]} {software.version[:SOFTWARE_MAX]}".strip()
             elif header.api_key == ApiKey.FIND_COORDINATOR and closes_at_find_coordinator(dispatcher.lease_expired_s()):
-                self.close_connection()
+                self.close()
             else:
                 pieces = await dispatcher.serve(client, header, frame, slot.mute)
         except WireError as error:
@@ -464,13 +464,13 @@ class KafkaConnection(asyncio.BufferedProtocol):
         except Exception:
             # A bug must only cost this client its connection.
             log.exception("request failed", api=header.api_key, version=header.api_version)
-            self.close_connection()
+            self.close()
         self._running -= 1
         slot.answer(pieces)
         if header.api_key == ApiKey.METADATA and not self._slots:
             age_s = self.listener.now_s() - self._opened_s
             if closes_after_metadata(dispatcher.lease_expired_s(), age_s):
-                self.close_connection()
+                self.close()
 
     async def _paced_fetch(
         self, client: Client, header: RequestHeader, frame: memoryview, slot: OrderedResponseSlot

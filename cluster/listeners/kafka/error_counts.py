@@ -35,7 +35,7 @@ def _error_field(kind: type[KafkaMessage]) -> str:
 @cache
 def _lists_with_errors(kind: type[KafkaMessage]) -> tuple[str, ...]:
     return tuple(
-        each.name
-        for each in kind.FIELDS
-        if each.array and each.item and (_error_field(each.item) or _lists_with_errors(each.item))
+        field.name
+        for field in kind.FIELDS
+        if field.array and field.item and (_error_field(field.item) or _lists_with_errors(field.item))
     )

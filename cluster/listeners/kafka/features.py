@@ -16,13 +16,11 @@ such features from the versions of ApiVersions that these clients send (KAFKA-17
 
 
 class Features(NamedTuple):
-    """The features of an ApiVersions response (KIP-584).
-
-    epoch: the offset of the metadata, which increases with every change.
-    """
+    """The features of an ApiVersions response (KIP-584)."""
 
     supported: tuple[SupportedFeatureKey, ...]
     epoch: int
+    """The offset of the metadata, which increases with every change."""
     finalized: tuple[FinalizedFeatureKey, ...]
 
 

@@ -23,18 +23,15 @@ def is_librdkafka(software: ClientSoftware) -> bool:
 
 
 class FetchPace:
-    """Spaces the fetches of a connection, so that its client does not stop fetching.
-
-    byte_rate: bytes per second for one connection.
-    """
+    """Spaces a connection's fetches to `byte_rate` bytes per second, so that its client does not stop fetching."""
 
     def __init__(self, byte_rate: int) -> None:
         assert byte_rate > 0, byte_rate
         self._byte_rate = byte_rate
 
-    def next_s(self, given: Sequence[Buffer], due_s: float, now_s: float) -> float:
+    def next_s(self, response: Sequence[Buffer], due_s: float, now_s: float) -> float:
         """Return when the connection's next Fetch is due, after a response at `now_s` that was due at `due_s`.
 
         Times are those of the event loop, in seconds.
         """
-        return max(due_s, now_s - CREDIT_S) + sum(map(len, given)) / self._byte_rate
+        return max(due_s, now_s - CREDIT_S) + sum(map(len, response)) / self._byte_rate

@@ -75,28 +75,28 @@ class FetchSession:
         self.principal = principal
         self.epoch = 1
         self.used_ms = 0
-        self.wanted: OrderedDict[PartitionKey, RequestedPartition] = OrderedDict()
+        self.partitions: OrderedDict[PartitionKey, RequestedPartition] = OrderedDict()
         self._sent: dict[PartitionKey, SentPartition] = {}
 
     def update(
-        self, wanted: Iterable[tuple[PartitionKey, RequestedPartition]], forgotten: Iterable[PartitionKey]
+        self, partitions: Iterable[tuple[PartitionKey, RequestedPartition]], forgotten: Iterable[PartitionKey]
     ) -> None:
         """Apply the changes of one request."""
-        for key, position in wanted:
-            self.wanted[key] = position
+        for key, position in partitions:
+            self.partitions[key] = position
         for key in forgotten:
-            self.wanted.pop(key, None)
+            self.partitions.pop(key, None)
             self._sent.pop(key, None)
 
-    def must_send(self, key: PartitionKey, now: SentPartition, records: int) -> bool:
+    def must_send(self, key: PartitionKey, state: SentPartition, records: int) -> bool:
         """Whether the response must contain a partition. If so, its state is remembered as sent."""
         sent = self._sent.get(key)
-        if sent == now and not records and not now.error:
+        if sent == state and not records and not state.error:
             return False
-        self._sent[key] = now
+        self._sent[key] = state
         if records:
             # Partitions without records come first next time.
-            self.wanted.move_to_end(key)
+            self.partitions.move_to_end(key)
         return True
 
 
@@ -148,7 +148,7 @@ class FetchSessions:
         self,
         session_id: int,
         epoch: int,
-        wanted: Iterable[tuple[PartitionKey, RequestedPartition]],
+        partitions: Iterable[tuple[PartitionKey, RequestedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> FetchSession:
         """Take the next request of a session with its changes. Raises FetchSessionIdNotFoundError,
@@ -163,23 +163,23 @@ class FetchSessions:
             )
         session.epoch = 1 if session.epoch == 2**31 - 1 else session.epoch + 1
         self._sessions.move_to_end(session_id)
-        self._update(session, wanted, forgotten)
+        self._update(session, partitions, forgotten)
         return session
 
     def _update(
         self,
         session: FetchSession,
-        wanted: Iterable[tuple[PartitionKey, RequestedPartition]],
+        partitions: Iterable[tuple[PartitionKey, RequestedPartition]],
         forgotten: Iterable[PartitionKey],
     ) -> None:
         """Change a session, and evict those of the principal with the most if there are too many partitions. A session
         that is too large by itself still gets this response and is then removed.
         """
         session.used_ms = self._now_ms()
-        before = len(session.wanted)
-        session.update(wanted, forgotten)
-        self._partitions += len(session.wanted) - before
-        self._shares.add_item(session.principal, session, SESSION_SIZE + len(session.wanted))
+        before = len(session.partitions)
+        session.update(partitions, forgotten)
+        self._partitions += len(session.partitions) - before
+        self._shares.add_item(session.principal, session, SESSION_SIZE + len(session.partitions))
         while self._partitions > PARTITIONS_MAX:
             self.end(self._shares.oldest_of_largest_share().session_id)
 
@@ -187,5 +187,5 @@ class FetchSessions:
         """Remove a session if it exists."""
         session = self._sessions.pop(session_id, None)
         if session is not None:
-            self._partitions -= len(session.wanted)
+            self._partitions -= len(session.partitions)
             self._shares.discard_item(session.principal, session)

@@ -21,7 +21,7 @@ from ottla.records.buffer import Buffer
 from ottla.wire.fetch import FLEXIBLE
 from ottla.wire.messages.fetch import FetchRequest
 
-QUESTION_MAX_BYTES = 1024
+REQUEST_MAX_BYTES = 1024
 """Longer requests are not cached, since every connection may have one."""
 PARTITIONS_MAX = 20
 MAX_WAIT_S = 60.0
@@ -44,59 +44,60 @@ class PollRequest(NamedTuple):
 class IdlePartition(NamedTuple):
     """A partition without new records, and its state at that time."""
 
-    asked: FetchPosition
-    found: Fetched
+    position: FetchPosition
+    result: Fetched
     partition: Partition
     role: LeaderState | FollowerState
 
 
 class PollingClient(Protocol):
-    """The connection that polls. active_s: time of its last request, on the event loop's clock."""
+    """The connection that polls."""
 
     active_s: float
+    """The time of its last request, on the event loop's clock."""
 
-    def idle_poll_ended(self, wait: "IdlePollWait", answer: bytes | None) -> None:
-        """End the wait. Without an answer the request must be processed as a normal Fetch: there may be new records."""
+    def idle_poll_ended(self, wait: "IdlePollWait", response: bytes | None) -> None:
+        """End the wait. Without a response, the request must be processed as a normal Fetch: there may be records."""
 
 
 class IdlePoll:
     """A poll without new records and its response, both encoded except for the correlation id."""
 
-    __slots__ = ("_answer", "_epoch_at", "_question", "caller", "partitions", "session", "wait_s")
+    __slots__ = ("_epoch_at", "_request", "_response", "caller", "partitions", "session", "wait_s")
 
     def __init__(
         self,
         caller: Caller,
-        question: memoryview,
-        answer: bytes,
+        request: memoryview,
+        response: bytes,
         wait_s: float,
         partitions: Sequence[IdlePartition],
         session: FetchSession | None,
         epoch_at: int,
     ) -> None:
-        """answer: the response after its correlation id. epoch_at: position of the session's epoch in the request."""
+        """`response` begins after its correlation id. The session's epoch is at `epoch_at` in `request`."""
         self.caller = caller
-        self._question = bytearray(question)
+        self._request = bytearray(request)
         self._epoch_at = epoch_at
-        self._answer = bytearray(_LENGTH_AND_ID.pack(_INT32.size + len(answer), 0) + answer)
+        self._response = bytearray(_LENGTH_AND_ID.pack(_INT32.size + len(response), 0) + response)
         self.wait_s = wait_s
         self.partitions = partitions
         self.session = session
 
-    def is_asked(self, frame: memoryview) -> bool:
+    def is_repeated_by(self, frame: memoryview) -> bool:
         """Whether a request repeats this poll. In a session it must be the next request and change nothing."""
-        question = self._question
-        if len(frame) != len(question):
+        request = self._request
+        if len(frame) != len(request):
             return False
-        question[ID] = frame[ID]
+        request[ID] = frame[ID]
         if self.session is not None:
-            _INT32.pack_into(question, self._epoch_at, self.session.epoch)
-        return frame == question
+            _INT32.pack_into(request, self._epoch_at, self.session.epoch)
+        return frame == request
 
-    def answer_to(self, frame: memoryview) -> bytes:
+    def response_to(self, frame: memoryview) -> bytes:
         """Return the response to a request, including its length."""
-        self._answer[ID] = frame[ID]
-        return bytes(self._answer)
+        self._response[ID] = frame[ID]
+        return bytes(self._response)
 
 
 class IdlePolls:
@@ -106,26 +107,26 @@ class IdlePolls:
         self._handler = handler
         self._sessions = sessions
         self._quotas = quotas
-        self.timetable = CoarseTimers()
+        self.timers = CoarseTimers()
 
     def remember(
         self,
         caller: Caller,
-        asked: PollRequest,
+        encoded: PollRequest,
         request: FetchRequest,
         session: FetchSession | None,
         read: Sequence[tuple[FetchPosition, Fetched]],
-        answer: Sequence[Buffer],
+        response: Sequence[Buffer],
     ) -> IdlePoll | None:
         """Return the cached poll for an answered request; None if the next one needs normal processing."""
-        frame = asked.frame
+        frame = encoded.frame
         # The first request of a session begins it. A request without a session has neither id nor epoch.
-        goes_on = session is not None and request.session_epoch > 0
-        alone = request.session_epoch == NO_SESSION_EPOCH and not request.session_id
+        continues_session = session is not None and request.session_epoch > 0
+        is_sessionless = request.session_epoch == NO_SESSION_EPOCH and not request.session_id
         if (
-            len(frame) > QUESTION_MAX_BYTES
+            len(frame) > REQUEST_MAX_BYTES
             or len(read) > PARTITIONS_MAX
-            or not (goes_on or alone)
+            or not (continues_session or is_sessionless)
             or request.forgotten_topics_data
             or request.max_wait_ms <= 0
             or request.min_bytes != 1
@@ -133,43 +134,43 @@ class IdlePolls:
         ):
             return None
         partitions = []
-        for wanted, found in read:
-            if found.error is not None or found.high_watermark != wanted.offset:
+        for position, result in read:
+            if result.error is not None or result.high_watermark != position.offset:
                 return None
             try:
-                partition = self._handler.partition(caller, wanted.topic, wanted.partition)
+                partition = self._handler.partition(caller, position.topic, position.partition)
             except OttlaError:
                 return None
-            partitions.append(IdlePartition(wanted, found, partition, partition.role))
+            partitions.append(IdlePartition(position, result, partition, partition.role))
         version = int.from_bytes(frame[2:4])
         return IdlePoll(
             caller,
-            frame,
-            (b"\0" if version >= FLEXIBLE else b"") + b"".join(answer),
-            min(request.max_wait_ms / 1000, MAX_WAIT_S),
-            partitions,
-            session,
-            asked.body_at + (17 if version >= NO_REPLICA_FROM else 21),
+            request=frame,
+            response=(b"\0" if version >= FLEXIBLE else b"") + b"".join(response),
+            wait_s=min(request.max_wait_ms / 1000, MAX_WAIT_S),
+            partitions=partitions,
+            session=session,
+            epoch_at=encoded.body_at + (17 if version >= NO_REPLICA_FROM else 21),
         )
 
-    def wait_for_records(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> "IdlePollWait | None":
+    def wait_for_records(self, poll: IdlePoll, frame: memoryview, client: PollingClient) -> "IdlePollWait | None":
         """Wait for new records as long as the consumer wants. Returns None if the request or response may differ."""
-        if not poll.is_asked(frame) or not self._quotas.is_empty:
+        if not poll.is_repeated_by(frame) or not self._quotas.is_empty:
             return None
         if poll.session is not None and not self._sessions.has(poll.session):
             return None
         try:
-            for asked, found, partition, role in poll.partitions:
+            for position, result, partition, role in poll.partitions:
                 if (
-                    self._handler.partition(poll.caller, asked.topic, asked.partition) is not partition
+                    self._handler.partition(poll.caller, position.topic, position.partition) is not partition
                     or partition.role is not role
-                    or role.high_watermark != found.high_watermark
-                    or partition.start_offset != found.log_start_offset
+                    or role.high_watermark != result.high_watermark
+                    or partition.start_offset != result.log_start_offset
                 ):
                     return None
         except OttlaError:
             return None
-        return IdlePollWait(self, poll, frame, asker)
+        return IdlePollWait(self, poll, frame, client)
 
     def answer(self, poll: IdlePoll, frame: memoryview) -> bytes | None:
         """Return the cached response as a frame; None if the session has ended."""
@@ -178,36 +179,36 @@ class IdlePolls:
                 self._sessions.continue_session(poll.session.session_id, poll.session.epoch, (), ())
             except OttlaError:
                 return None
-        for asked, found, _, _ in poll.partitions:
-            self._handler.answered(asked, found, 0)
-        return poll.answer_to(frame)
+        for position, result, _, _ in poll.partitions:
+            self._handler.answered(position, result, 0)
+        return poll.response_to(frame)
 
 
 class IdlePollWait:
     """One waiting poll: an entry in the timers, and a callback at each partition."""
 
-    __slots__ = ("_asker", "_due", "_poll", "_polls", "began_ns", "frame")
+    __slots__ = ("_client", "_due", "_poll", "_polls", "began_ns", "frame")
 
-    def __init__(self, polls: IdlePolls, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> None:
+    def __init__(self, polls: IdlePolls, poll: IdlePoll, frame: memoryview, client: PollingClient) -> None:
         self._polls = polls
         self._poll = poll
-        self._asker = asker
+        self._client = client
         self.frame = frame
         self.began_ns = perf_counter_ns()
         for idle in poll.partitions:
             idle.partition.on_commit.add(self._on_commit)
-        self._due = polls.timetable.add(self, asker.active_s, poll.wait_s)
+        self._due = polls.timers.add(self, client.active_s, poll.wait_s)
 
     def _on_commit(self) -> None:
         self._due.pop(self, None)
-        self._listen_no_more()
-        self._asker.idle_poll_ended(self, None)
+        self._remove_callbacks()
+        self._client.idle_poll_ended(self, None)
 
     def on_timeout(self) -> None:
         """Send the cached response: there were no new records."""
-        self._listen_no_more()
-        self._asker.idle_poll_ended(self, self._polls.answer(self._poll, self.frame))
+        self._remove_callbacks()
+        self._client.idle_poll_ended(self, self._polls.answer(self._poll, self.frame))
 
-    def _listen_no_more(self) -> None:
+    def _remove_callbacks(self) -> None:
         for idle in self._poll.partitions:
             idle.partition.on_commit.discard(self._on_commit)

@@ -1,6 +1,6 @@
 """Decides when a node that has lost its cluster closes a connection, so that the client asks another node.
 
-Kafka clients keep asking the node to which they are connected. If a network partition has cut that node off, its
+Kafka clients keep asking the node to which they are connected. If a network partition has isolated that node, its
 answers never name the new leaders and coordinators, and the protocol cannot mark an answer as outdated.
 """
 

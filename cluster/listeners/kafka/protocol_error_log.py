@@ -1,6 +1,6 @@
 """Limits the log lines about clients that send invalid requests: some retry thousands of times."""
 
-PAUSE_S = 60.0
+INTERVAL_S = 60.0
 HOSTS_MAX = 1000
 
 
@@ -12,11 +12,11 @@ class ProtocolErrorLog:
 
     def due(self, host: str, now_s: float) -> int | None:
         """Return how many lines were suppressed since the last one if the next is due, and None otherwise."""
-        logged_s, kept_back = self._logged.pop(host, (now_s - PAUSE_S, 0))
-        if now_s - logged_s < PAUSE_S:
-            self._logged[host] = logged_s, kept_back + 1
+        logged_s, suppressed = self._logged.pop(host, (now_s - INTERVAL_S, 0))
+        if now_s - logged_s < INTERVAL_S:
+            self._logged[host] = logged_s, suppressed + 1
             return None
         if len(self._logged) >= HOSTS_MAX:
             del self._logged[next(iter(self._logged))]
         self._logged[host] = now_s, 0
-        return kept_back
+        return suppressed

@@ -8,10 +8,7 @@ from ottla.kraft.metadata_cache import Metadata
 
 
 class Racks:
-    """Finds a replica near a consumer (KIP-392).
-
-    static: the node's startup configuration as text by key.
-    """
+    """Finds a replica near a consumer (KIP-392). `static` is the node's startup configuration as text by key."""
 
     def __init__(
         self,
@@ -24,19 +21,19 @@ class Racks:
         self._node_id = node_id
         self._metadata = metadata
         self._static = static
-        self._read_from: object = None
-        self._aware = False
+        self._configs: object = None
+        self._is_rack_aware = False
 
     def near(self, rack: str, listener: str) -> Callable[[int], bool] | None:
         """Return a function that checks whether a node is in the rack, healthy and reachable; None if consumers must
         read from the leader.
         """
         image = self._metadata.image
-        if image.configs is not self._read_from:
-            self._read_from = image.configs
-            found = config_layers(image, node_id=self._node_id, static=self._static)
-            self._aware = broker_value(found, "replica.selector.class") != "none"
-        if not self._aware:
+        if image.configs is not self._configs:
+            self._configs = image.configs
+            layers = config_layers(image, node_id=self._node_id, static=self._static)
+            self._is_rack_aware = broker_value(layers, "replica.selector.class") != "none"
+        if not self._is_rack_aware:
             return None
 
         def is_near(node_id: int) -> bool:

@@ -22,9 +22,10 @@ MAX_BYTES_PER_STEP = 64 << 10
 
 
 class Connection(Protocol):
-    """A client's connection. idle_poll: its last poll, if that found no records."""
+    """A client's connection, as the handlers see it."""
 
     idle_poll: IdlePoll | None
+    """The client's last poll, if that found no records."""
     is_librdkafka: bool
 
     @property
@@ -35,22 +36,20 @@ class Connection(Protocol):
     def session_expired(self) -> bool:
         """Whether the client's login has expired since its request began."""
 
-    def close_connection(self) -> None:
+    def close(self) -> None:
         """Close the connection."""
 
 
 class Client(NamedTuple):
-    """The sender of a request, with the protocol version and the connection.
-
-    received_ns: when the request was read, from `perf_counter_ns`; 0 if that is unknown. connection_id: as for
-    `ProduceService.append_records`.
-    """
+    """The sender of a request, with the protocol version and the connection."""
 
     caller: Caller
     api_version: int
     connection: Connection | None = None
     received_ns: int = 0
+    """When the request was read, from `perf_counter_ns`; 0 if that is unknown."""
     connection_id: int = NO_CONNECTION
+    """Identifies the connection for `ProduceService.append_records` and the budget for responses."""
 
 
 class ResponseSlot(Protocol):
@@ -90,19 +89,19 @@ async def read(kind: type[RequestT], header: RequestHeader, frame: memoryview) -
     """Decode the request in a frame. Raises WireError."""
     flexible = header.api_version >= kind.FLEXIBLE
     body = frame[header.body_at :]
-    return await _done(len(frame), partial(decode, kind, header.api_version, flexible, body))
+    return await _run_inline_or_in_thread(len(frame), partial(decode, kind, header.api_version, flexible, body))
 
 
 async def serve(entry: KafkaApi, client: Client, header: RequestHeader, frame: memoryview) -> Buffer:
     """Decode a request, handle it and encode the response. Raises WireError."""
     request = await read(entry.request, header, frame)
     response = await entry.answer(client, request)
-    answer = await _done(len(frame), partial(answer_bytes, response, header))
+    encoded = await _run_inline_or_in_thread(len(frame), partial(encode_response, response, header))
     if len(frame) > MAX_BYTES_PER_STEP:
         lists = [*long_lists(request), *long_lists(response)]
         del request, response
         await clear_in_pieces(*lists)
-    return answer
+    return encoded
 
 
 def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
@@ -114,19 +113,19 @@ def long_lists(message: KafkaMessage) -> Iterator[list[Any]]:
         if len(value) > FREED_PER_STEP:
             yield list(value)
         else:
-            for each in value:
-                if isinstance(each, KafkaMessage):
-                    yield from long_lists(each)
+            for item in value:
+                if isinstance(item, KafkaMessage):
+                    yield from long_lists(item)
 
 
-async def _done(asked_bytes: int, work: Callable[[], T]) -> T:
+async def _run_inline_or_in_thread(request_bytes: int, work: Callable[[], T]) -> T:
     """Run work for a long request in a thread; its response may be long, too. Short work runs at once."""
-    if asked_bytes <= MAX_BYTES_PER_STEP:
+    if request_bytes <= MAX_BYTES_PER_STEP:
         return work()
     return await run_in_cpu_thread(work)
 
 
-def answer_bytes(response: Response, header: RequestHeader) -> Buffer:
+def encode_response(response: Response, header: RequestHeader) -> Buffer:
     """Encode header and body of a response, without its length."""
     flexible = header.api_version >= response.FLEXIBLE
     head = response_header(header.api_key, header.correlation_id, flexible=flexible)

@@ -22,7 +22,7 @@ class ProduceResponder(Protocol):
 class IdlePollResponder(Protocol):
     """Answers repeated polls without new records."""
 
-    def wait_for_records(self, poll: IdlePoll, frame: memoryview, asker: PollingClient) -> IdlePollWait | None:
+    def wait_for_records(self, poll: IdlePoll, frame: memoryview, client: PollingClient) -> IdlePollWait | None:
         """Wait for new records; None if the poll must be processed as a normal Fetch."""
         ...
 

@@ -5,7 +5,7 @@ from collections.abc import Coroutine, Sequence
 from typing import Any
 
 from ottla.cluster.listeners.kafka.connection import ListenerContext
-from ottla.cluster.listeners.kafka.request import answer_bytes, read
+from ottla.cluster.listeners.kafka.request import encode_response, read
 from ottla.cluster.listeners.kafka.response_slot import OrderedResponseSlot
 from ottla.cluster.listeners.kafka.session_connection import SASL_KEYS, SessionConnection
 from ottla.cluster.security.authentication.authenticator import Authenticator
@@ -30,7 +30,7 @@ log = get_logger("kafka")
 
 QUEUED_BEFORE_LOGIN_MAX = 16
 READ_BEFORE_LOGIN_BYTES = 1024
-"""A full buffer could contain 50,000 frames, and cutting them would block the event loop."""
+"""A full buffer could contain 50,000 frames, and splitting it would block the event loop."""
 OVERSIZED_MESSAGE_MAX_BYTES = 2 << 20
 """A SASL message that is too long gets an error up to this size. Above it, the connection is only closed."""
 FRAME_SETTING = "sasl.server.max.receive.size"
@@ -194,7 +194,7 @@ class SaslConnection(SessionConnection):
         await self._fail(error)
         if header.api_key != ApiKey.SASL_AUTHENTICATE:
             return ()
-        return [answer_bytes(SaslAuthenticateResponse(error_code=error.code, error_message=str(error)), header)]
+        return [encode_response(SaslAuthenticateResponse(error_code=error.code, error_message=str(error)), header)]
 
     async def _handshake(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
         request = await read(SaslHandshakeRequest, header, frame)
@@ -211,7 +211,7 @@ class SaslConnection(SessionConnection):
                 max_bytes = self.authenticator.settings.max_frame_bytes
                 self.frames.limit_frames(max_bytes, FRAME_SETTING, truncate_up_to=OVERSIZED_MESSAGE_MAX_BYTES)
         response = SaslHandshakeResponse(error_code=code, mechanisms=self.authenticator.settings.mechanisms)
-        return [answer_bytes(response, header)]
+        return [encode_response(response, header)]
 
     async def _authenticate(self, header: RequestHeader, frame: memoryview) -> Sequence[Buffer]:
         request = await read(SaslAuthenticateRequest, header, frame)
@@ -221,7 +221,7 @@ class SaslConnection(SessionConnection):
         except LoginFailedError as error:
             self._state.phase = SaslPhase.ENDED
             response = SaslAuthenticateResponse(error_code=error.code, error_message=str(error))
-        return [answer_bytes(response, header)]
+        return [encode_response(response, header)]
 
     async def _raw_message(self, message: bytes) -> Sequence[Buffer]:
         """Answer a message after SaslHandshake version 0, which has no way to report an error."""

@@ -49,13 +49,15 @@ class KafkaLimits(NamedTuple):
         no limit.
         """
         return cls(
-            min(config.socket_request_max_bytes, 2 * listener_share(config.socket_request_max_bytes, memory)),
-            listener_share(config.queued_max_request_bytes, memory),
-            listener_share(config.queued_max_response_bytes, memory),
-            config.max_connections,
-            config.max_connections_per_ip,
-            config.connections_max_idle_ms,
-            config.fetch_connection_byte_rate,
+            max_request_bytes=min(
+                config.socket_request_max_bytes, 2 * listener_share(config.socket_request_max_bytes, memory)
+            ),
+            max_queued_bytes=listener_share(config.queued_max_request_bytes, memory),
+            max_unsent_bytes=listener_share(config.queued_max_response_bytes, memory),
+            max_connections=config.max_connections,
+            max_connections_per_ip=config.max_connections_per_ip,
+            idle_ms=config.connections_max_idle_ms,
+            fetch_byte_rate=config.fetch_connection_byte_rate,
         )
 
 
@@ -63,7 +65,6 @@ class KafkaServer:
     """The connections of a Kafka listener and the state that they share, without a listening socket."""
 
     def __init__(self, endpoint: Endpoint, limits: KafkaLimits, requests: RequestDurations | None = None) -> None:
-        """requests: where to record request durations."""
         self.requests = requests or RequestDurations()
         self.endpoint = endpoint
         self.max_request_bytes = limits.max_request_bytes
@@ -90,13 +91,13 @@ class KafkaServer:
 
     def list_clients(self) -> Iterator[tuple[Caller, str]]:
         """Return the caller and the software of each connection."""
-        return ((each.caller, each.software) for each in tuple(self._connections))
+        return ((connection.caller, connection.software) for connection in tuple(self._connections))
 
     def now_s(self) -> float:
         """Return the event loop's time."""
         return self._clock.now_s()
 
-    async def run_listener(self, dispatcher: RequestResponder) -> None:
+    async def run(self, dispatcher: RequestResponder) -> None:
         """Serve until closed or cancelled. Running requests are then cancelled, since all connections are closed.
 
         Raises ListenerError if another process now listens on the port.
@@ -104,7 +105,9 @@ class KafkaServer:
         self.dispatcher = dispatcher
         self._clock = LoopClock()
         async with asyncio.TaskGroup() as tasks:
-            serving = [tasks.create_task(work()) for work in (self._close_idle, self._close_stalled, self._requests)]
+            serving = [
+                tasks.create_task(work()) for work in (self._close_idle, self._close_stalled, self._run_requests)
+            ]
             try:
                 async with self._accepting():
                     self.opened.set()
@@ -112,14 +115,14 @@ class KafkaServer:
                     await self._closed.wait()
             finally:
                 for connection in tuple(self._connections):
-                    connection.close_connection()
+                    connection.close()
                 for task in serving:
                     task.cancel()
 
     def _accepting(self) -> AbstractAsyncContextManager[None]:
         return nullcontext()
 
-    async def _requests(self) -> None:
+    async def _run_requests(self) -> None:
         """Run the tasks of requests. This is a separate task, so that requests can end before the listener does."""
         async with asyncio.TaskGroup() as tasks:
             self._tasks = tasks
@@ -149,15 +152,16 @@ class KafkaServer:
     def left(self, connection: KafkaConnection) -> None:
         """Unregister a closed connection."""
         self.budget.update(connection, 0)
-        if self._connections.pop(connection, self) is self:
+        if connection not in self._connections:
             return
+        del self._connections[connection]
         if not self._closed.is_set():
             self.dispatcher.connection_lost(connection)
         left = self._by_host[connection.host] = self._by_host[connection.host] - 1
         if not left:
             del self._by_host[connection.host]
 
-    def close_listener(self) -> None:
+    def close(self) -> None:
         """End all connections."""
         self._closed.set()
 
@@ -168,7 +172,7 @@ class KafkaServer:
             for connection in tuple(self._connections):
                 if connection.active_s < before_s and not connection.working:
                     log.debug("closing an idle connection", peer=connection.host)
-                    connection.close_connection()
+                    connection.close()
 
     async def _close_stalled(self) -> None:
         while await self.unsent.exhausted.wait():
@@ -181,7 +185,7 @@ class KafkaServer:
 
 
 class KafkaListener(KafkaServer):
-    """One Kafka listener. The constructor binds its port; connections are refused until `run_listener`."""
+    """One Kafka listener. The constructor binds its port; connections are refused until `run`."""
 
     def __init__(
         self,

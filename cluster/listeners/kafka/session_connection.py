@@ -50,11 +50,11 @@ class SessionConnection(KafkaConnection):
         self.authenticator.report_ended_session(self.caller, reason)
         self.abort()
 
-    def _open_session(self, login: Login, longest_ms: int = 0) -> int:
+    def _open_session(self, login: Login, max_lifetime_ms: int = 0) -> int:
         if self._idle_check is not None:
             self._idle_check.cancel()
             self._idle_check = None
-        return self.authenticator.sessions.open_session(self, login, longest_ms)
+        return self.authenticator.sessions.open_session(self, login, max_lifetime_ms)
 
     def _is_idle(self) -> bool:
         return not self.working
@@ -69,7 +69,7 @@ class SessionConnection(KafkaConnection):
     def _close_expired(self) -> None:
         if not self.is_closing:
             self.authenticator.report_ended_session(self.caller, EXPIRED)
-            self.close_connection()
+            self.close()
 
     def _is_barrier(self, frame: memoryview) -> bool:
         """A request that may close the connection waits for the responses to all earlier ones."""

@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 Resource = tuple[ResourceKind, str]
 THE_CLUSTER: Resource = (ResourceKind.CLUSTER, CLUSTER_NAME)
-NOT_ASKED = -(2**31)
+OPERATIONS_OMITTED = -(2**31)
 """The authorized operations in the response to a request that has not asked for them."""
 
 
@@ -44,9 +44,9 @@ class RequestAccess(NamedTuple):
         return self.authorizer.allows(self.caller, self.request, kind, name)
 
     def operations(self, kind: ResourceKind, name: str, supported: int) -> int:
-        """Return the bits of the supported operations that the caller may perform. NOT_ASKED stays as it is."""
-        if supported == NOT_ASKED:
-            return NOT_ASKED
+        """Return the bits of the supported operations that the caller may perform. OPERATIONS_OMITTED stays."""
+        if supported == OPERATIONS_OMITTED:
+            return OPERATIONS_OMITTED
         return self.authorizer.permitted_operations(self.caller, kind, name, supported)
 
     async def first_denial(self, kind: ResourceKind, names: Iterable[str]) -> AuthorizationError | None:

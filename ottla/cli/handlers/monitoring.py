@@ -89,4 +89,4 @@ class Monitoring:
 
     async def run(self) -> None:
         """Serve until cancelled."""
-        await self._listener.run_listener(self._site)
+        await self._listener.run(self._site)

@@ -184,7 +184,7 @@ async def served_site(config: NodeConfig | None = None) -> AsyncIterator[tuple[S
     )
     clients = SiteClients(listener.port)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run_listener(router))
+        serving = tasks.create_task(listener.run(router))
         await listener.opened.wait()
         try:
             yield clients, console

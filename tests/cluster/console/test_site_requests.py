@@ -101,7 +101,7 @@ async def test_an_operation_ends_when_its_client_leaves() -> None:
 
 def test_a_client_that_does_not_read_makes_room_for_a_health_check(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "CONNECTIONS_MAX", 1)
-    monkeypatch.setattr(connection, "ANSWER_S", 2 * LIMIT_S)
+    monkeypatch.setattr(connection, "WRITE_TIMEOUT_S", 2 * LIMIT_S)
 
     async def run() -> None:
         async with served_site() as (clients, console):

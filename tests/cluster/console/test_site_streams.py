@@ -47,7 +47,7 @@ async def test_a_stream_ends_when_its_client_leaves_or_does_not_read(
         leaving.writer.close()
         await console.routes.has_ended.wait()
         console.routes.has_ended.clear()
-        monkeypatch.setattr(connection, "ANSWER_S", 0.05)
+        monkeypatch.setattr(connection, "WRITE_TIMEOUT_S", 0.05)
         await clients.begin(f"/api/v1{path}?text=flood")
         await console.routes.has_ended.wait()
 
@@ -56,7 +56,7 @@ async def test_streams_end_when_the_node_stops() -> None:
     async with served_site() as (clients, console):
         stream = await clients.begin("/api/v1/live")
         assert (await stream.next_event(skip_ticks=False))[0] == "tick"
-        await console.calls.end_open_calls()
+        await console.calls.close()
         name, failure = await stream.next_event()
         assert (name, failure["status"]) == ("failure", 503)
         assert (await clients.call("/api/v1/text")).status == 503

@@ -111,7 +111,7 @@ async def listening(kind: str, security: ListenerSecurity) -> AsyncIterator[tupl
     listener = HttpListener(Endpoint(kind, HOST, 0), security)
     site: Any = SimpleNamespace(answer=answer)
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run_listener(site))
+        serving = tasks.create_task(listener.run(site))
         await listener.opened.wait()
         yield listener.port, b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
         serving.cancel()

@@ -39,7 +39,7 @@ def test_a_request_names_only_what_has_changed() -> None:
     session = begun(found, 0, 1, 2)
     moved = HERE._replace(offset=7)
     assert found.continue_session(session.session_id, 1, [(key(1), moved)], [key(2)]) is session
-    assert dict(session.wanted) == {key(0): HERE, key(1): moved}
+    assert dict(session.partitions) == {key(0): HERE, key(1): moved}
 
 
 def test_an_epoch_is_taken_once_and_in_order() -> None:
@@ -81,7 +81,7 @@ def test_a_partition_is_resent_only_after_a_change_or_an_error() -> None:
 def test_a_partition_that_returned_records_goes_last() -> None:
     session = begun(sessions(), 0, 1)
     session.must_send(key(0), SentPartition(5, 0, 0), 100)
-    assert list(session.wanted) == [key(1), key(0)]
+    assert list(session.partitions) == [key(1), key(0)]
 
 
 def test_a_new_session_does_not_evict_an_active_one(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,7 +119,7 @@ def test_a_session_that_grows_too_large_is_answered_once_more(monkeypatch: pytes
     found = sessions()
     session = begun(found, 0)
     more = [(key(number), HERE) for number in range(3)]
-    assert len(found.continue_session(session.session_id, 1, more, ()).wanted) == 3
+    assert len(found.continue_session(session.session_id, 1, more, ()).partitions) == 3
     with pytest.raises(FetchSessionIdNotFoundError):
         found.continue_session(session.session_id, 2, (), ())
     begun(found, 0, 1)

@@ -45,7 +45,7 @@ async def packed(*parts: pb.PartitionProduce) -> tuple[list[Buffer | OttlaError]
 
     async with asyncio.TaskGroup() as tasks:
         turning = tasks.create_task(turn())
-        found = await produce().packed(pb.ProduceRequest(partitions=parts))
+        found = await produce().encode_batches(pb.ProduceRequest(partitions=parts))
         turning.cancel()
     return found, turns
 
@@ -77,7 +77,7 @@ def test_many_clients_records_are_packed_by_few_threads(monkeypatch: pytest.Monk
 
     async def ten() -> None:
         listener = produce()
-        await asyncio.gather(*[listener.packed(request) for _ in range(10)])
+        await asyncio.gather(*[listener.encode_batches(request) for _ in range(10)])
 
     asyncio.run(ten())
     assert most == CPU_THREADS

@@ -158,7 +158,7 @@ def test_a_stopping_node_answers_waiting_calls() -> None:
         client = await Client.to(port)
         client.send(HELLO)
         await publisher.wait_for(1)
-        await calls.end_connect_calls()
+        await calls.close()
         assert code(await client.answer()) == (503, "unavailable")
         assert code(await client.call(HELLO)) == (503, "unavailable")
         assert (await client.call(b"", {}, "/livez", "GET"))[0] == 200
@@ -263,7 +263,7 @@ def test_a_body_that_is_too_long_is_refused_before_it_comes() -> None:
 
 
 def test_an_oversized_body_without_a_length_gets_an_error_response(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("ottla.cluster.listeners.http.connection.LAST_BYTES_S", LIMIT_S)
+    monkeypatch.setattr("ottla.cluster.listeners.http.connection.DISCARD_TIMEOUT_S", LIMIT_S)
 
     async def use(port: int, _publisher: Publisher, _calls: ConnectCalls) -> None:
         client = await Client.to(port)

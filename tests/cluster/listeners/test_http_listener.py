@@ -34,7 +34,7 @@ async def with_listener(use: Callable[[int], Awaitable[None]], host: str = "127.
     pages: dict[str, HttpPage] = {"/page": Echo(), "/broken": Broken()}
     pages |= {f"/{name}": each for name, each in more.items()}
     async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-        serving = tasks.create_task(listener.run_listener(HttpRouter(AllowedHosts([]), pages)))
+        serving = tasks.create_task(listener.run(HttpRouter(AllowedHosts([]), pages)))
         await listener.opened.wait()
         await use(listener.port)
         serving.cancel()

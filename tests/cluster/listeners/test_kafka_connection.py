@@ -162,7 +162,7 @@ async def test_a_broken_connection_is_reported_unless_the_listener_closes() -> N
             await broken.wait()
             speaks.write(heartbeat(1))
             await answers(stays, 1)
-            listener.close_listener()
+            listener.close()
             assert await stays.read() == b""
         assert len(told) == 1
 
@@ -282,7 +282,7 @@ async def test_a_listener_that_closes_waits_for_no_answer() -> None:
         async with connected(listener) as (reader, writer):
             writer.write(heartbeat(1))
             await begun.wait()
-            listener.close_listener()
+            listener.close()
             assert await reader.read() == b""
 
     await with_listener(use, answer=forever)

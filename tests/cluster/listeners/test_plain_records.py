@@ -133,11 +133,11 @@ def test_no_answer_has_more_records_than_the_loop_can_write_at_once() -> None:
 
 
 def test_readers_who_never_come_back_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(plain_records, "REMEMBERED_BYTES", 300_000)
+    monkeypatch.setattr(plain_records, "CACHE_BYTES_MAX", 300_000)
     plain = PlainRecords()
     for offset in range(10):
         read(plain, batch(*[b"a" * 1000] * 100), offset, 1100)
-    assert plain.remembered_bytes <= 300_000
+    assert plain.cached_bytes <= 300_000
 
 
 HEADERS = st.lists(st.tuples(st.text(max_size=300), st.none() | st.binary(max_size=300)), max_size=4)

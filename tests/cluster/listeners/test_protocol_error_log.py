@@ -1,12 +1,12 @@
 """Protocol errors log at most one line a minute per host."""
 
-from ottla.cluster.listeners.kafka.protocol_error_log import HOSTS_MAX, PAUSE_S, ProtocolErrorLog
+from ottla.cluster.listeners.kafka.protocol_error_log import HOSTS_MAX, INTERVAL_S, ProtocolErrorLog
 
 
 def test_a_host_logs_one_line_a_minute_with_the_suppressed_count() -> None:
     complaints = ProtocolErrorLog()
-    found = [complaints.due("a", second / 10) for second in range(int(PAUSE_S) * 20)]
-    assert [each for each in found if each is not None] == [0, int(PAUSE_S) * 10 - 1]
+    found = [complaints.due("a", second / 10) for second in range(int(INTERVAL_S) * 20)]
+    assert [each for each in found if each is not None] == [0, int(INTERVAL_S) * 10 - 1]
     assert complaints.due("b", 1.0) == 0
 
 

@@ -6,8 +6,8 @@ import pytest
 
 from ottla.cluster.listeners.grpc.request_memory import (
     FREE_BYTES,
-    LARGEST_BYTES,
     LIMIT_BYTES,
+    MIN_LIMIT_BYTES,
     STREAM_BYTES,
     RequestMemory,
     RequestMemoryError,
@@ -17,14 +17,14 @@ from ottla.cluster.listeners.grpc.request_memory import (
 
 def test_large_requests_are_refused_while_others_fill_the_limit_and_small_ones_never() -> None:
     memory = RequestMemory(1)
-    assert memory.limit_bytes == LARGEST_BYTES
-    memory.take_or_refuse(LARGEST_BYTES)
-    with pytest.raises(RequestMemoryError, match=f"requests of {LARGEST_BYTES} bytes") as refused:
+    assert memory.limit_bytes == MIN_LIMIT_BYTES
+    memory.take_or_refuse(MIN_LIMIT_BYTES)
+    with pytest.raises(RequestMemoryError, match=f"requests of {MIN_LIMIT_BYTES} bytes") as refused:
         memory.take_or_refuse(FREE_BYTES + 1)
     assert refused.value.retriable
     memory.take_or_refuse(FREE_BYTES)
     memory.release(FREE_BYTES)
-    memory.release(LARGEST_BYTES)
+    memory.release(MIN_LIMIT_BYTES)
     memory.take_or_refuse(FREE_BYTES + 1)
 
 
@@ -41,12 +41,12 @@ async def test_a_stream_is_read_no_further_while_the_node_or_the_stream_is_full(
         for busy, sizes in ((stream, (STREAM_BYTES,)), (stream, (1, 1)), (other, (LIMIT_BYTES,))):
             for size in sizes:
                 busy.count_request(size)
-            waiting = tasks.create_task(stream.room())
+            waiting = tasks.create_task(stream.wait_for_room())
             await asyncio.sleep(1)
             assert not waiting.done()
             for size in sizes:
                 busy.release(size)
             await waiting
-    stream.release_stream_memory()
+    stream.release_all()
     assert stream.is_empty
     assert memory.held_bytes == 0

@@ -227,7 +227,7 @@ def test_streams_woken_by_one_commit_are_spread_over_loop_rounds() -> None:
 async def test_an_overloaded_node_asks_the_newest_streams_to_retry() -> None:
     first, second, third = Call(), Call(), Call()
     fetch = GrpcFetch(FetchService(Served(first.lookup)), PartitionErrors(MetadataCache(), "GRPC"), SendBudget())
-    fetch.stream_limiter.most = 1
+    fetch.stream_limiter.max_streams = 1
     async with asyncio.TaskGroup() as tasks:
         serving = tasks.create_task(first.served(fetch))
         first.say("t")

@@ -13,7 +13,7 @@ from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseTopic
 
 LAST = 13
 LED = PartitionRegistration(replicas=(1, 2, 3), isr=(1, 2, 3), leader=1, leader_epoch=4)
-NOT_ASKED = -(2**31)
+OPERATIONS_OMITTED = -(2**31)
 
 
 def broker(node_id: int, *, fenced: bool = False) -> BrokerRegistration:
@@ -39,7 +39,10 @@ def told(
     to: TopicMetadataCache, image: MetadataImage, name: str = "t", version: int = LAST, *, operations: bool = False
 ) -> MetadataResponseTopic:
     found = to.topic(
-        image, image.topics_by_name[name], version, topic_metadata_cache.TOPIC_OPERATIONS if operations else NOT_ASKED
+        image,
+        image.topics_by_name[name],
+        version,
+        topic_metadata_cache.TOPIC_OPERATIONS if operations else OPERATIONS_OMITTED,
     )
     flexible = version >= MetadataResponse.FLEXIBLE
     answer = encode(MetadataResponse(topics=(found,)), version, flexible)
@@ -59,10 +62,10 @@ def test_unchanged_metadata_is_encoded_once() -> None:
     image = image_of(topic("t", LED), topic("u", LED))
     to = TopicMetadataCache()
     found = image.topics_by_name["t"]
-    first = to.topic(image, found, LAST, NOT_ASKED)
-    to.topic(image, image.topics_by_name["u"], LAST, NOT_ASKED)
+    first = to.topic(image, found, LAST, OPERATIONS_OMITTED)
+    to.topic(image, image.topics_by_name["u"], LAST, OPERATIONS_OMITTED)
     other = replace(image, topics_by_name={**image.topics_by_name}, offset=9)
-    assert to.topic(other, found, LAST, NOT_ASKED) is first
+    assert to.topic(other, found, LAST, OPERATIONS_OMITTED) is first
 
 
 def test_a_new_leader_is_reported() -> None:
@@ -87,17 +90,17 @@ def test_authorized_operations_are_returned_on_request() -> None:
     for _ in range(2):
         plain = told(to, image).topic_authorized_operations
         asked = told(to, image, operations=True).topic_authorized_operations
-        assert (plain, asked) == (NOT_ASKED, topic_metadata_cache.TOPIC_OPERATIONS)
+        assert (plain, asked) == (OPERATIONS_OMITTED, topic_metadata_cache.TOPIC_OPERATIONS)
 
 
 def test_the_cache_size_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(topic_metadata_cache, "KEPT_MAX", 2)
+    monkeypatch.setattr(topic_metadata_cache, "ENTRIES_MAX", 2)
     image = image_of(*(topic(name, LED) for name in "abcde"))
     to = TopicMetadataCache()
     for _ in range(2):
         for name in "abcde":
             assert told(to, image, name).name == name
-            assert len(to._kept) <= 2
+            assert len(to._entries) <= 2
 
 
 def test_leaders_are_those_of_the_newest_topics() -> None:

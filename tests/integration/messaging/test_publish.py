@@ -193,9 +193,9 @@ def test_a_request_that_times_out_is_retriable(
     topic = ottla_cluster.topic(configs={"min.insync.replicas": "3"})
     leader = ottla_cluster.leader_of(topic)
     sent = request(topic, "one", name="later")
-    assert grpc_publish.OF_TIME_LEFT < 1
+    assert grpc_publish.DEADLINE_FRACTION < 1
     # The node gives up after a second, and a busy host has the rest of the time for the response.
-    monkeypatch.setattr(grpc_publish, "OF_TIME_LEFT", 1 / LIMIT_S)
+    monkeypatch.setattr(grpc_publish, "DEADLINE_FRACTION", 1 / LIMIT_S)
     with ottla_cluster.kill(next(node for node in ottla_cluster.nodes if node != leader)):
         alive = listeners[ottla_cluster.nodes.index(leader)]
         assert refusal(lambda: alive.Publish(sent, timeout=LIMIT_S)) == (

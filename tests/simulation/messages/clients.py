@@ -95,7 +95,7 @@ class Publisher:
         broker = self._rng.choice(brokers)
         listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
         limit_s = self._rng.choice((0.05, PUBLISH_S))
-        work = listener.one(ANYBODY, request, limit_s)
+        work = listener.publish(ANYBODY, request, limit_s)
         try:
             await call(self._cluster, self._rng, broker, work, limit_s)
         except (OttlaError, TimeoutError, OSError):

@@ -63,7 +63,7 @@ def at(wall_ms: int) -> Timestamp:
 async def publish_once(broker: Broker, sent: pb.PublishRequest) -> pb.PublishResponse:
     """Publish to one node, without retries. Raises OttlaError."""
     listener = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
-    return await listener.one(ANYBODY, sent, CALL_S)
+    return await listener.publish(ANYBODY, sent, CALL_S)
 
 
 async def publish_with_retries(cluster: SimCluster, name: str, sent: pb.PublishRequest) -> pb.PublishResponse:

@@ -27,6 +27,6 @@ async def test_a_follower_with_readers_gets_the_high_watermark_without_a_delay(m
         streams = [tasks.create_task(consume(broker, f"g{broker.node_id}", line)) for broker, line in lines.items()]
         await asyncio.sleep(5)  # Simulated time: the streams wait for records by then.
         monkeypatch.setattr(leader_session, "WATERMARK_DELAY_S", 3600)
-        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[log_pb2.Record(value=b"1")]), 5.0)
+        await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[log_pb2.Record(value=b"1")]), 5.0)
     assert [stream.result() for stream in streams] == [1, 1, 1]
     await cluster.stop()

@@ -33,7 +33,7 @@ async def test_a_record_of_the_new_leader_is_delivered_at_once() -> None:
 
     async def delivery_s(key: str) -> float:
         record = log_pb2.Record(key_text=key, value_text="1")
-        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[record], request_id=key), 30.0)
+        await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=[record], request_id=key), 30.0)
         published_s = now_s()
         while not (await line.hear()).records:
             pass

@@ -29,9 +29,9 @@ async def test_expired_records_are_skipped_and_urgent_ones_go_first() -> None:
     for topic, key, count, ttl_ms in (("urgent", "old", 300, 500), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {topic} {number}", value_text="1") for number in range(count)]
         publish = pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms, request_id=key)
-        first = await publisher.one(ANYBODY, publish, 5.0)
+        first = await publisher.publish(ANYBODY, publish, 5.0)
         await asyncio.sleep(0.5)
-        assert await publisher.one(ANYBODY, publish, 5.0) == first
+        assert await publisher.publish(ANYBODY, publish, 5.0) == first
     line: Any = Line(cluster.stream("client"), Journal())
     request, received = subscribe(1), list[str]()
     request.subscribe.topics.append("urgent")
@@ -62,7 +62,7 @@ async def test_pull_prefers_urgent_records_and_makes_expired_ones_dead_letters()
     publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
     for topic, key, count, ttl_ms in (("urgent", "old", 3, 1), ("urgent", "new", 50, 0), (TOPIC, "new", 50, 0)):
         records = [log_pb2.Record(key_text=f"{key} {number}", value_text="1") for number in range(count)]
-        await publisher.one(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
+        await publisher.publish(ANYBODY, pb.PublishRequest(topic=topic, records=records, ttl_ms=ttl_ms), 5.0)
     pulls, received = (
         GrpcPull(broker.pulls, broker.admin, broker.authorizer, broker.environment.counters.traffic),
         list[str](),
@@ -88,7 +88,7 @@ async def test_consume_delivers_another_key_from_behind_a_backlog() -> None:
     publisher = GrpcPublish(broker.publish, broker.clock, RequestDurations(), broker.delays)
     for key, first in [*(("hot", first) for first in range(1, 5000, 100)), ("cold", 1)]:
         records = [log_pb2.Record(key_text=key, value_text=f"{first + number:0500}") for number in range(100)]
-        await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
+        await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
     line: Any = Line(cluster.stream("client"), Journal())
     line.say(subscribe(16))
     keys: list[str] = []

@@ -40,7 +40,7 @@ async def test_an_invalid_a_forbidden_a_cancelled_and_a_repeated_request_leave_t
         record = log_pb2.Record(key_text="" if name == "invalid" else name, value_text=name)
         request = pb.PublishRequest(topic=TOPIC, records=[record], request_id=name)
         try:
-            return (await listener.one(ANYBODY._replace(principal=f"User:{user}"), request, 5.0)).records[0].offset
+            return (await listener.publish(ANYBODY._replace(principal=f"User:{user}"), request, 5.0)).records[0].offset
         except OttlaError as error:
             return error.code
 

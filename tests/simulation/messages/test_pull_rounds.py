@@ -32,7 +32,7 @@ async def listeners_with_backlog() -> AsyncIterator[list[GrpcPull]]:
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(NewTopic(name=TOPIC, partitions=1),)), 5.0)
     publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
     records = [log_pb2.Record(value_text="v")] * (4 * CALLERS)
-    await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
+    await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
     listeners = [GrpcPull(broker.pulls, broker.admin, broker.authorizer, TrafficCounters()) for broker in brokers]
     await pull(listeners[0])
     yield listeners

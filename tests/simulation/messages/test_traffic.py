@@ -32,7 +32,7 @@ async def test_a_record_counts_once_and_only_when_it_is_delivered(call: str) -> 
     await brokers[0].admin.change(ANYBODY, CreateTopics(topics=(topic,)), 5.0)
     publisher = GrpcPublish(brokers[0].publish, brokers[0].clock, RequestDurations(), brokers[0].delays)
     records = [log_pb2.Record(key_text=f"{number}", value_text=f"{1:0{VALUE_BYTES}}") for number in range(PUBLISHED)]
-    await publisher.one(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
+    await publisher.publish(ANYBODY, pb.PublishRequest(topic=TOPIC, records=records), 5.0)
     for broker in brokers:
         group, line = f"group-{broker.node_id}", Line(cluster.stream("client"), Journal())
         assert await (consume(broker, group, line) if call == "Consume" else pull(broker, group)) == DELIVERED

@@ -47,7 +47,7 @@ async def publish(
 ) -> list[tuple[int, int]]:
     broker = cluster.brokers()[node]
     listener = GrpcPublishAtomic(broker.atomic_publish, broker.clock, RequestDurations())
-    response = await listener.one(ANYBODY._replace(principal=principal), request, 20)
+    response = await listener.publish(ANYBODY._replace(principal=principal), request, 20)
     return [(record.partition, record.offset) for published in response.published for record in published.records]
 
 

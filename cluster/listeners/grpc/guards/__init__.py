@@ -1,1 +1,1 @@
-"""Authorizes the calls of ottla.v1 before their handlers run, and applies quotas. HTTP uses it, too."""
+"""Authorizes and throttles the calls of ottla.v1, over gRPC and HTTP. Start with `call_guard.py`."""

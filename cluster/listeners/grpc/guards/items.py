@@ -17,7 +17,7 @@ CallHandler = Callable[[Any], Awaitable[Any]]
 GrpcGuard = Callable[[RequestAccess, Any, CallHandler], Awaitable[Any]]
 """Answers a call: it refuses what the caller may not do, and passes on the rest. Raises AuthorizationError."""
 
-CONFIGURED = {admin_pb2.RESOURCE_TYPE_TOPIC: TOPIC, admin_pb2.RESOURCE_TYPE_GROUP: GROUP}
+CONFIG_RESOURCE_TYPES = {admin_pb2.RESOURCE_TYPE_TOPIC: TOPIC, admin_pb2.RESOURCE_TYPE_GROUP: GROUP}
 
 
 async def whole_cluster(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
@@ -37,7 +37,7 @@ async def _one_topic(access: RequestAccess, request: Any, handler: CallHandler) 
     return await handler(request)
 
 
-async def _received(
+async def _pull_group(
     access: RequestAccess, request: messaging_pb2.PullRequest | messaging_pb2.AcknowledgeRequest, handler: CallHandler
 ) -> Any:
     """Check the group. Its coordinator checks the topics, which a request need not name."""
@@ -58,12 +58,12 @@ async def _end_transaction(access: RequestAccess, request: Any, handler: CallHan
     return await handler(request)
 
 
-def _keep_items(repeated: Any, items: Iterable[Any]) -> None:
+def _retain_items(repeated: Any, items: Iterable[Any]) -> None:
     """Replace the items of a repeated field with some of them. Removed messages stay valid."""
-    kept = list(items)
-    if len(kept) < len(repeated):
+    remaining = list(items)
+    if len(remaining) < len(repeated):
         del repeated[:]
-        repeated.extend(kept)
+        repeated.extend(remaining)
 
 
 async def _take_denied(
@@ -71,24 +71,24 @@ async def _take_denied(
 ) -> list[tuple[Any, AuthorizationError]]:
     """Remove the denied items from a repeated field, and return them with their errors."""
     allowed, denied = await access.split_items(repeated, resource_of)
-    _keep_items(repeated, allowed)
+    _retain_items(repeated, allowed)
     return denied
 
 
 async def _add_denied(
     results: Any, denied: Iterable[tuple[Any, AuthorizationError]], fields_of: Callable[[Any], Mapping[str, Any]]
 ) -> None:
-    """Add a result for each denied item. fields_of: returns the fields that identify it."""
+    """Add a result for each denied item, with the identifying fields that `fields_of` returns."""
     yield_budget = YieldBudget()
     for item, error in denied:
         await yield_budget.pause()
         results.add(error=to_proto(error), **fields_of(item))
 
 
-def _each_item(
+def _per_item(
     items: str, resource_of: Callable[[Any], Resource], results: str, fields_of: Callable[[Any], Mapping[str, Any]]
 ) -> GrpcGuard:
-    """Return a guard for a call with a list. items, results: the fields of the request and of the response."""
+    """Return a guard that checks the request's list `items`, and adds denials to the response's list `results`."""
 
     async def guard(access: RequestAccess, request: Any, handler: CallHandler) -> Any:
         denied = await _take_denied(access, getattr(request, items), resource_of)
@@ -100,7 +100,7 @@ def _each_item(
 
 
 def _configured(resource: admin_pb2.ConfigResource) -> Resource:
-    kind = CONFIGURED.get(resource.type)
+    kind = CONFIG_RESOURCE_TYPES.get(resource.type)
     return THE_CLUSTER if kind is None else (kind, resource.name)
 
 
@@ -112,15 +112,15 @@ def _partition_of(item: Any) -> Mapping[str, Any]:
     return {"topic": item.topic, "partition": item.partition}
 
 
-def _each_group(results: str, **fields: Any) -> GrpcGuard:
-    return _each_item("group_ids", lambda name: (GROUP, name), results, lambda name: {"group_id": name, **fields})
+def _per_group(results: str, **fields: Any) -> GrpcGuard:
+    return _per_item("group_ids", lambda name: (GROUP, name), results, lambda name: {"group_id": name, **fields})
 
 
-_each_new_topic = _each_item("topics", lambda each: (TOPIC, each.name), "topics", lambda each: {"name": each.name})
+_per_new_topic = _per_item("topics", lambda topic: (TOPIC, topic.name), "topics", lambda topic: {"name": topic.name})
 
 
 async def _create_topics(access: RequestAccess, request: admin_pb2.CreateTopicsRequest, handler: CallHandler) -> Any:
-    return await (handler(request) if access.has_right(*THE_CLUSTER) else _each_new_topic(access, request, handler))
+    return await (handler(request) if access.has_right(*THE_CLUSTER) else _per_new_topic(access, request, handler))
 
 
 async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataRequest, handler: CallHandler) -> Any:
@@ -131,7 +131,7 @@ async def _get_metadata(access: RequestAccess, request: admin_pb2.GetMetadataReq
         request = admin_pb2.GetMetadataRequest(topics=["", *allowed])
     response: admin_pb2.GetMetadataResponse = await handler(request)
     if not request.topics:
-        _keep_items(response.topics, await access.visible_items(response.topics, lambda each: (TOPIC, each.name)))
+        _retain_items(response.topics, await access.visible_items(response.topics, lambda topic: (TOPIC, topic.name)))
     configs, yield_budget = access.as_request("DescribeConfigs"), YieldBudget()
     for topic in response.topics:
         await yield_budget.pause()
@@ -151,7 +151,7 @@ def _in_group(response_type: Any, guard: GrpcGuard) -> GrpcGuard:
     return group_guard
 
 
-async def _nothing_else(_access: RequestAccess, request: Any, handler: CallHandler) -> Any:
+async def _pass_on(_access: RequestAccess, request: Any, handler: CallHandler) -> Any:
     return await handler(request)
 
 
@@ -162,31 +162,31 @@ async def _heartbeat(
     if error is not None:
         return groups_pb2.ConsumerGroupHeartbeatResponse(error=to_proto(error))
     response: groups_pb2.ConsumerGroupHeartbeatResponse = await handler(request)
-    _keep_items(response.assignment, await access.visible_items(response.assignment, _topic_of))
+    _retain_items(response.assignment, await access.visible_items(response.assignment, _topic_of))
     return response
 
 
-_each_commit = _each_item("offsets", _topic_of, "offsets", _partition_of)
+_per_commit = _per_item("offsets", _topic_of, "offsets", _partition_of)
 
 
 async def _commit_offsets(access: RequestAccess, request: groups_pb2.CommitOffsetsRequest, handler: CallHandler) -> Any:
     error = access.denial(GROUP, request.group_id)
     if error is None:
-        return await _each_commit(access, request, handler)
+        return await _per_commit(access, request, handler)
     response = groups_pb2.CommitOffsetsResponse()
-    await _add_denied(response.offsets, ((each, error) for each in request.offsets), _partition_of)
+    await _add_denied(response.offsets, ((offset, error) for offset in request.offsets), _partition_of)
     return response
 
 
 async def _fetch_offsets(access: RequestAccess, request: groups_pb2.FetchOffsetsRequest, handler: CallHandler) -> Any:
     """Refuse the whole call for a denied topic: an offset has no field for an error."""
-    named = () if request.all else (each.topic for each in request.partitions)
+    named = () if request.all else (partition.topic for partition in request.partitions)
     error = await access.first_denial(TOPIC, named)
     if error is not None:
         return groups_pb2.FetchOffsetsResponse(error=to_proto(error))
     response: groups_pb2.FetchOffsetsResponse = await handler(request)
     if request.all:
-        _keep_items(response.offsets, await access.visible_items(response.offsets, _topic_of))
+        _retain_items(response.offsets, await access.visible_items(response.offsets, _topic_of))
     return response
 
 
@@ -194,17 +194,19 @@ async def _list_groups(access: RequestAccess, request: groups_pb2.ListGroupsRequ
     sees_all = access.has_right(*THE_CLUSTER)
     response: groups_pb2.ListGroupsResponse = await handler(request)
     if not sees_all:
-        _keep_items(response.groups, await access.visible_items(response.groups, lambda each: (GROUP, each.group_id)))
+        _retain_items(
+            response.groups, await access.visible_items(response.groups, lambda group: (GROUP, group.group_id))
+        )
     return response
 
 
-_each_description = _each_group("groups")
+_per_description = _per_group("groups")
 
 
 async def _describe_groups(
     access: RequestAccess, request: groups_pb2.DescribeGroupsRequest, handler: CallHandler
 ) -> Any:
-    response: groups_pb2.DescribeGroupsResponse = await _each_description(access, request, handler)
+    response: groups_pb2.DescribeGroupsResponse = await _per_description(access, request, handler)
     yield_budget = YieldBudget()
     for group in response.groups:
         await yield_budget.pause()
@@ -248,27 +250,30 @@ GUARDS: Mapping[str, GrpcGuard] = {
     "EndTransaction": _end_transaction,
     "Publish": _one_topic,
     "PublishAtomic": _all_topics,
-    "Pull": _received,
-    "Acknowledge": _received,
+    "Pull": _pull_group,
+    "Acknowledge": _pull_group,
     "GetMetadata": _get_metadata,
     "CreateTopics": _create_topics,
-    "DeleteTopics": _each_item("names", lambda name: (TOPIC, name), "topics", lambda name: {"name": name}),
+    "DeleteTopics": _per_item("names", lambda name: (TOPIC, name), "topics", lambda name: {"name": name}),
     "CreatePartitions": _one_topic,
-    "DescribeConfigs": _each_item("resources", _configured, "resources", lambda each: {"resource": each}),
-    "AlterConfigs": _each_item(
-        "changes", lambda each: _configured(each.resource), "resources", lambda each: {"resource": each.resource}
+    "DescribeConfigs": _per_item("resources", _configured, "resources", lambda resource: {"resource": resource}),
+    "AlterConfigs": _per_item(
+        "changes",
+        lambda change: _configured(change.resource),
+        "resources",
+        lambda change: {"resource": change.resource},
     ),
-    "FindCoordinator": _each_group("coordinators", node_id=-1),
+    "FindCoordinator": _per_group("coordinators", node_id=-1),
     "ConsumerGroupHeartbeat": _in_group(groups_pb2.ConsumerGroupHeartbeatResponse, _heartbeat),
-    "LeaveGroup": _in_group(groups_pb2.LeaveGroupResponse, _nothing_else),
+    "LeaveGroup": _in_group(groups_pb2.LeaveGroupResponse, _pass_on),
     "CommitOffsets": _commit_offsets,
     "FetchOffsets": _in_group(groups_pb2.FetchOffsetsResponse, _fetch_offsets),
     "DeleteOffsets": _in_group(
-        groups_pb2.DeleteOffsetsResponse, _each_item("partitions", _topic_of, "offsets", _partition_of)
+        groups_pb2.DeleteOffsetsResponse, _per_item("partitions", _topic_of, "offsets", _partition_of)
     ),
     "ListGroups": _list_groups,
     "DescribeGroups": _describe_groups,
-    "DeleteGroups": _each_group("groups"),
+    "DeleteGroups": _per_group("groups"),
     "DescribeGroupPositions": _group_positions,
     "DescribeTransaction": _one_transactional_id,
     "AbortTransaction": _one_transactional_id,

@@ -1,1 +1,1 @@
-"""The handlers for the requests of the Kafka protocol."""
+"""The handlers for the requests of the Kafka protocol. Start with `table.py`, which names the handler of each API."""

@@ -36,82 +36,86 @@ class KafkaAcls:
     async def describe_acls(self, client: Client, request: DescribeAclsRequest) -> DescribeAclsResponse:
         """Answer DescribeAcls."""
         try:
-            found = await self._acls.describe_acls(_filter(request))
+            matches = await self._acls.describe_acls(_filter(request))
         except OttlaError as error:
             return DescribeAclsResponse(error_code=error.code, error_message=str(error))
         form = client.api_version, client.api_version >= DescribeAclsResponse.FLEXIBLE
         resources, yield_budget = [], YieldBudget()
-        for (kind, pattern_type, name), acls in groupby(found, lambda acl: acl.pattern):
+        for (kind, pattern_type, name), acls in groupby(matches, lambda acl: acl.pattern):
             entries = await collect_in_pieces((encoded(_described(acl), *form) for acl in acls), yield_budget)
-            whole = DescribeAclsResource(
+            resource = DescribeAclsResource(
                 resource_type=kind, resource_name=name, pattern_type=pattern_type, acls=entries
             )
-            resources.append(encoded(whole, *form))
+            resources.append(encoded(resource, *form))
         return DescribeAclsResponse(resources=tuple(resources))
 
     async def create_acls(self, client: Client, request: CreateAclsRequest) -> CreateAclsResponse:
         """Answer CreateAcls. Invalid ACLs are refused one by one, and the others are created."""
-        wanted = await map_in_pieces(request.creations, self._creation)
+        creations = await map_in_pieces(request.creations, self._creation)
         outcome = AclCreationResult()
         try:
-            await self._acls.create_acls(client.caller, (each for each in wanted if isinstance(each, Acl)), None)
+            await self._acls.create_acls(
+                client.caller, (creation for creation in creations if isinstance(creation, Acl)), None
+            )
         except OttlaError as error:
             outcome = AclCreationResult(error_code=error.code, error_message=str(error))
-        return CreateAclsResponse(results=tuple(outcome if isinstance(each, Acl) else each for each in wanted))
+        return CreateAclsResponse(
+            results=tuple(outcome if isinstance(creation, Acl) else creation for creation in creations)
+        )
 
-    def _creation(self, wanted: AclCreation) -> Acl | AclCreationResult:
+    def _creation(self, creation: AclCreation) -> Acl | AclCreationResult:
         try:
             self._acls.require_authorizer()
             return AclFields(
-                wanted.resource_type,
-                wanted.resource_pattern_type,
-                wanted.resource_name,
-                wanted.principal,
-                wanted.host,
-                wanted.operation,
-                wanted.permission_type,
+                creation.resource_type,
+                creation.resource_pattern_type,
+                creation.resource_name,
+                creation.principal,
+                creation.host,
+                creation.operation,
+                creation.permission_type,
             ).to_acl()
         except OttlaError as error:
             return AclCreationResult(error_code=error.code, error_message=str(error))
 
     async def delete_acls(self, client: Client, request: DeleteAclsRequest) -> DeleteAclsResponse:
         """Answer DeleteAcls with the deleted ACLs of each filter."""
-        wanted = await map_in_pieces(request.filters, self._deletion)
-        filters = [each for each in wanted if isinstance(each, AclFields)]
+        deletions = await map_in_pieces(request.filters, self._deletion)
+        filters = [deletion for deletion in deletions if isinstance(deletion, AclFields)]
         try:
             deleted = iter(await self._acls.delete_acls(client.caller, filters, None))
         except OttlaError as error:
             refused = DeleteAclsFilterResult(error_code=error.code, error_message=str(error))
-            return DeleteAclsResponse(filter_results=(refused,) * len(wanted))
+            return DeleteAclsResponse(filter_results=(refused,) * len(deletions))
         form = client.api_version, client.api_version >= DeleteAclsResponse.FLEXIBLE
         results, yield_budget = [], YieldBudget()
-        for each in wanted:
+        for deletion in deletions:
             await yield_budget.pause()
-            if isinstance(each, AclFields):
+            if isinstance(deletion, AclFields):
                 acls = await collect_in_pieces((encoded(_deleted(acl), *form) for acl in next(deleted)), yield_budget)
                 results.append(DeleteAclsFilterResult(matching_acls=acls))
             else:
-                results.append(each)
+                results.append(deletion)
         return DeleteAclsResponse(filter_results=tuple(results))
 
-    def _deletion(self, wanted: DeleteAclsFilter) -> AclFields | DeleteAclsFilterResult:
-        found = _filter(wanted)
+    def _deletion(self, message: DeleteAclsFilter) -> AclFields | DeleteAclsFilterResult:
+        fields = _filter(message)
         try:
-            found.check_filter()
+            fields.check_filter()
         except OttlaError as error:
             return DeleteAclsFilterResult(error_code=error.code, error_message=str(error))
-        return found
+        return fields
 
 
-def _filter(wanted: DescribeAclsRequest | DeleteAclsFilter) -> AclFields:
+def _filter(message: DescribeAclsRequest | DeleteAclsFilter) -> AclFields:
     return AclFields(
-        wanted.resource_type_filter,
-        wanted.pattern_type_filter,
-        wanted.resource_name_filter,
-        wanted.principal_filter,
-        wanted.host_filter,
-        wanted.operation,
-        wanted.permission_type,
+        message.resource_type_filter,
+        message.pattern_type_filter,
+        message.resource_name_filter,
+        message.principal_filter,
+        message.host_filter,
+        message.operation,
+        message.permission_type,
     )
 
 

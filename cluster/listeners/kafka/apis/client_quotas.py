@@ -10,7 +10,7 @@ from ottla.kraft.metadata.requests import QuotaAlteration
 from ottla.wire.messages import alter_client_quotas as alter
 from ottla.wire.messages import describe_client_quotas as describe
 
-ALTER_S = 15.0
+ALTER_TIMEOUT_S = 15.0
 
 
 class KafkaQuotas:
@@ -23,7 +23,10 @@ class KafkaQuotas:
         self, _client: Client, request: describe.DescribeClientQuotasRequest
     ) -> describe.DescribeClientQuotasResponse:
         """Answer DescribeClientQuotas."""
-        components = (QuotaFilter(each.entity_type, each.match_type, each.match) for each in request.components)
+        components = (
+            QuotaFilter(component.entity_type, component.match_type, component.match)
+            for component in request.components
+        )
         try:
             quotas = self._quotas.describe(components, strict=request.strict)
         except OttlaError as error:
@@ -31,24 +34,24 @@ class KafkaQuotas:
         return describe.DescribeClientQuotasResponse(
             entries=tuple(
                 describe.EntryData(
-                    entity=tuple(describe.EntityData(entity_type=part.kind, entity_name=part.name) for part in found),
+                    entity=tuple(describe.EntityData(entity_type=part.kind, entity_name=part.name) for part in entity),
                     values=tuple(describe.ValueData(key=key, value=value) for key, value in rates.items()),
                 )
-                for found, rates in quotas.items()
+                for entity, rates in quotas.items()
             )
         )
 
     async def alter(self, client: Client, request: alter.AlterClientQuotasRequest) -> alter.AlterClientQuotasResponse:
         """Answer AlterClientQuotas."""
         outcomes: list[Refusal | None]
-        wanted = await map_in_pieces(request.entries, _alteration)
+        alterations = await map_in_pieces(request.entries, _alteration)
         try:
             outcomes = await self._quotas.alter(
-                client.caller, wanted, validate_only=request.validate_only, time_left_s=ALTER_S
+                client.caller, alterations, validate_only=request.validate_only, time_left_s=ALTER_TIMEOUT_S
             )
         except OttlaError as error:
             outcomes = [Refusal.of(error)] * len(request.entries)
-        await clear_in_pieces(wanted)
+        await clear_in_pieces(alterations)
         return alter.AlterClientQuotasResponse(
             entries=tuple(await map_in_pieces(zip(request.entries, outcomes, strict=True), _altered))
         )
@@ -58,7 +61,7 @@ def _alteration(entry: alter.EntryData) -> QuotaAlteration:
     return QuotaAlteration(
         # One part too many already makes the entity invalid, so the rest is ignored.
         entity=tuple(QuotaPart(part.entity_type, part.entity_name) for part in entry.entity[: len(KINDS) + 1]),
-        ops=tuple((each.key, None if each.remove else each.value) for each in entry.ops),
+        ops=tuple((op.key, None if op.remove else op.value) for op in entry.ops),
     )
 
 

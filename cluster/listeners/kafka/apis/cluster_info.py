@@ -9,7 +9,7 @@ from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TOPIC_OPERAT
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.security.authorization.request_access import NOT_ASKED, RequestAccess
+from ottla.cluster.security.authorization.request_access import OPERATIONS_OMITTED, RequestAccess
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.services.admin import AdminService
 from ottla.cluster.services.log_dirs import LogDirService, offset_lag
@@ -64,27 +64,29 @@ class KafkaClusterInfo:
                 error_message="this is a broker's listener; it describes brokers",
             )
         image = self._admin.image
-        wanted = {each.node_id for each in image.brokers.values() if request.include_fenced_brokers or not each.fenced}
+        listed = {
+            broker.node_id for broker in image.brokers.values() if request.include_fenced_brokers or not broker.fenced
+        }
         controller = self._quorum.leader_id()
-        alive = {each.node_id for each in image.brokers.values() if not each.fenced}
+        alive = {broker.node_id for broker in image.brokers.values() if not broker.fenced}
         return DescribeClusterResponse(
             cluster_id=image.cluster_id,
             controller_id=controller if controller in alive else min(alive, default=-1),
             brokers=tuple(
                 DescribeClusterBroker(
-                    broker_id=each.node_id,
-                    host=each.host,
-                    port=each.port,
-                    rack=each.rack,
-                    is_fenced=image.brokers[each.node_id].fenced,
+                    broker_id=endpoint.node_id,
+                    host=endpoint.host,
+                    port=endpoint.port,
+                    rack=endpoint.rack,
+                    is_fenced=image.brokers[endpoint.node_id].fenced,
                 )
-                for each in node_endpoints(image, wanted, client.caller.listener)
+                for endpoint in node_endpoints(image, listed, client.caller.listener)
             ),
             cluster_authorized_operations=cluster_operations(
                 RequestAccess(self._authorizer, client.caller, "DescribeCluster")
             )
             if request.include_cluster_authorized_operations
-            else NOT_ASKED,
+            else OPERATIONS_OMITTED,
         )
 
     async def unregister_broker(self, client: Client, request: UnregisterBrokerRequest) -> UnregisterBrokerResponse:
@@ -98,17 +100,17 @@ class KafkaClusterInfo:
     async def describe_quorum(self, _client: Client, _request: DescribeQuorumRequest) -> DescribeQuorumResponse:
         """Answer DescribeQuorum (KIP-595) with the state of the quorum's leader."""
         try:
-            found = await self._quorum.describe()
+            quorum = await self._quorum.describe()
         except OttlaError as error:
             return DescribeQuorumResponse(error_code=error.code, error_message=str(error))
         states = [
-            (each.voter, ReplicaState(replica_id=each.node_id, log_end_offset=each.match_index))
-            for each in found.replicas
+            (replica.voter, ReplicaState(replica_id=replica.node_id, log_end_offset=replica.match_index))
+            for replica in quorum.replicas
         ]
         partition = ResponsePartitionData(
-            leader_id=found.leader_id,
-            leader_epoch=found.term,
-            high_watermark=found.commit_index,
+            leader_id=quorum.leader_id,
+            leader_epoch=quorum.term,
+            high_watermark=quorum.commit_index,
             current_voters=tuple(state for voter, state in states if voter),
             observers=tuple(state for voter, state in states if not voter),
         )
@@ -119,44 +121,47 @@ class KafkaClusterInfo:
     ) -> DescribeTopicPartitionsResponse:
         """Answer DescribeTopicPartitions (KIP-966): page by page, sorted by topic name."""
         image = self._admin.advertised_metadata.image
-        asked = set(await map_in_pieces(request.topics, lambda each: each.name))
+        requested = set(await map_in_pieces(request.topics, lambda entry: entry.name))
         access = RequestAccess(self._authorizer, client.caller, "DescribeTopicPartitions")
-        names = await sort_in_pieces(asked or await access.visible_items(image.topics_by_name, lambda it: (TOPIC, it)))
+        names = await sort_in_pieces(
+            requested or await access.visible_items(image.topics_by_name, lambda name: (TOPIC, name))
+        )
         cursor = request.cursor
         if cursor is not None:
             names = dropwhile(cursor.topic_name.__gt__, names)
-        room = min(max(request.response_partition_limit, 1), PARTITIONS_MAX)
+        partitions_left = min(max(request.response_partition_limit, 1), PARTITIONS_MAX)
         topics: list[DescribeTopicPartitionsResponseTopic] = []
         for name in names:
             first = 0
             if cursor is not None and name == cursor.topic_name:
                 first = max(cursor.partition_index, 0)
-            if room <= 0:
+            if partitions_left <= 0:
                 return DescribeTopicPartitionsResponse(
                     topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=first)
                 )
-            found = image.topics_by_name.get(name)
+            topic = image.topics_by_name.get(name)
             denial = access.denial(TOPIC, name)
-            if found is None or denial is not None:
+            if topic is None or denial is not None:
                 code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if denial is None else denial.code
                 topics.append(DescribeTopicPartitionsResponseTopic(name=name, error_code=code))
-                room -= 1
+                partitions_left -= 1
                 continue
-            numbers = [each for each in sorted(found.partitions) if each >= first]
-            topics.append(_topic(image, found, numbers[:room]))
+            numbers = [number for number in sorted(topic.partitions) if number >= first]
+            topics.append(_topic(image, topic, numbers[:partitions_left]))
             topics[-1].topic_authorized_operations = access.operations(TOPIC, name, TOPIC_OPERATIONS)
-            if len(numbers) > room:
+            if len(numbers) > partitions_left:
                 return DescribeTopicPartitionsResponse(
-                    topics=tuple(topics), next_cursor=ResponseCursor(topic_name=name, partition_index=numbers[room])
+                    topics=tuple(topics),
+                    next_cursor=ResponseCursor(topic_name=name, partition_index=numbers[partitions_left]),
                 )
-            room -= len(numbers)
+            partitions_left -= len(numbers)
         return DescribeTopicPartitionsResponse(topics=tuple(topics))
 
     async def describe_log_dirs(self, _client: Client, request: DescribeLogDirsRequest) -> DescribeLogDirsResponse:
         """Answer DescribeLogDirs (KIP-113) for the only log directory of this broker."""
         named = None
         if request.topics is not None:
-            named = {each.topic: each.partitions for each in request.topics}
+            named = {topic.topic: topic.partitions for topic in request.topics}
         topics: dict[str, list[DescribeLogDirsPartition]] = {}
         for partition in self._log_dir.replicas(named):
             number = partition.identity.partition
@@ -169,7 +174,9 @@ class KafkaClusterInfo:
             )
         result = DescribeLogDirsResult(
             log_dir=self._log_dir.path,
-            topics=tuple(DescribeLogDirsTopic(name=name, partitions=tuple(found)) for name, found in topics.items()),
+            topics=tuple(
+                DescribeLogDirsTopic(name=name, partitions=tuple(partitions)) for name, partitions in topics.items()
+            ),
             total_bytes=self._log_dir.total_bytes,
             usable_bytes=self._log_dir.usable_bytes,
         )
@@ -179,19 +186,19 @@ class KafkaClusterInfo:
 def _topic(image: MetadataImage, topic: TopicImage, numbers: list[int]) -> DescribeTopicPartitionsResponseTopic:
     partitions = []
     for number in numbers:
-        found = topic.partitions[number]
+        partition = topic.partitions[number]
         partitions.append(
             DescribeTopicPartitionsResponsePartition(
-                error_code=ErrorCode.NONE if found.leader >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
+                error_code=ErrorCode.NONE if partition.leader >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
                 partition_index=number,
-                leader_id=found.leader,
-                leader_epoch=found.leader_epoch,
-                replica_nodes=found.replicas,
-                isr_nodes=found.isr,
+                leader_id=partition.leader,
+                leader_epoch=partition.leader_epoch,
+                replica_nodes=partition.replicas,
+                isr_nodes=partition.isr,
                 # This must not be null: Java's client fails on it.
-                eligible_leader_replicas=found.elr,
-                last_known_elr=found.last_known_elr,
-                offline_replicas=offline(image, found),
+                eligible_leader_replicas=partition.elr,
+                last_known_elr=partition.last_known_elr,
+                offline_replicas=offline(image, partition),
             )
         )
     return DescribeTopicPartitionsResponseTopic(

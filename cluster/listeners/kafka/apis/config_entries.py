@@ -47,27 +47,27 @@ def config_type(kind: Any) -> int:
     """Return Kafka's number of ConfigDef.Type."""
     plain = get_args(kind)[0] if get_origin(kind) is Annotated else kind
     if get_origin(plain) is Literal:
-        return LIST if any("," in each for each in get_args(plain)) else STRING
-    if any(getattr(each, "pattern", None) for each in get_args(kind)[1:]):
+        return LIST if any("," in choice for choice in get_args(plain)) else STRING
+    if any(getattr(constraint, "pattern", None) for constraint in get_args(kind)[1:]):
         return LIST
     if plain is int:
-        limits = [getattr(each, "le", None) for each in get_args(kind)[1:]]
-        return LONG if any(each is not None and each >= _LONG_FROM for each in limits) else INT
+        limits = [getattr(constraint, "le", None) for constraint in get_args(kind)[1:]]
+        return LONG if any(limit is not None and limit >= _LONG_FROM for limit in limits) else INT
     return {bool: BOOLEAN, float: DOUBLE}.get(plain, STRING)
 
 
 def shown(
-    resource: ConfigResource, found: EffectiveValue, request: DescribeConfigsRequest
+    resource: ConfigResource, setting: EffectiveValue, request: DescribeConfigsRequest
 ) -> DescribeConfigsResourceResult:
     """Return one entry of a DescribeConfigs response."""
-    kind = LIST if _is_list(resource, found.key) else config_type(_KEYS[resource.type][found.key].type)
+    kind = LIST if _is_list(resource, setting.key) else config_type(_KEYS[resource.type][setting.key].type)
     return DescribeConfigsResourceResult(
-        name=found.key,
-        value=found.value,
-        config_source=KAFKA_SOURCE[found.source],
-        synonyms=_synonyms(found) if request.include_synonyms else (),
+        name=setting.key,
+        value=setting.value,
+        config_source=KAFKA_SOURCE[setting.source],
+        synonyms=_synonyms(setting) if request.include_synonyms else (),
         config_type=kind,
-        documentation=found.documentation if request.include_documentation else None,
+        documentation=setting.documentation if request.include_documentation else None,
     )
 
 
@@ -75,8 +75,8 @@ def _is_list(resource: ConfigResource, key: str) -> bool:
     return resource.type == ResourceType.CLIENT_METRICS and key in CLIENT_METRICS_LISTS
 
 
-def _synonyms(found: EffectiveValue) -> tuple[DescribeConfigsSynonym, ...]:
+def _synonyms(setting: EffectiveValue) -> tuple[DescribeConfigsSynonym, ...]:
     return tuple(
-        DescribeConfigsSynonym(name=each.key, value=each.value, source=KAFKA_SOURCE[each.source])
-        for each in found.synonyms
+        DescribeConfigsSynonym(name=synonym.key, value=synonym.value, source=KAFKA_SOURCE[synonym.source])
+        for synonym in setting.synonyms
     )

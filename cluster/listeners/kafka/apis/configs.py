@@ -5,8 +5,7 @@ from functools import partial
 from typing import TypeVar
 
 from ottla.cluster.event_loop.yield_budget import YieldBudget, map_in_pieces
-from ottla.cluster.listeners.kafka.apis.config_entries import STATIC_SOURCE, is_known, shown
-from ottla.cluster.listeners.kafka.apis.topics import refusal_of
+from ottla.cluster.listeners.kafka.apis.config_entries import STATIC_SOURCE, STRING, is_known, shown
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -39,7 +38,7 @@ RESOURCE_TYPES = {
 }
 """The resource types by Kafka's numbers. Loggers (8) are valid but have no settings."""
 SET, DELETE, APPEND, SUBTRACT = 0, 1, 2, 3
-CHANGE_S = 15.0
+CHANGE_TIMEOUT_S = 15.0
 # Keys with list values, which support APPEND and SUBTRACT.
 LISTS = frozenset({"cleanup.policy", "log.cleanup.policy"}) | THROTTLED_REPLICAS_KEYS
 
@@ -52,100 +51,104 @@ _ResponseT = TypeVar("_ResponseT", whole.AlterConfigsResourceResponse, increment
 class KafkaConfigs:
     """Describes and changes settings for Kafka clients.
 
-    own: this node's startup configuration as text by key; it cannot be changed.
+    `own` is this node's startup configuration as text by key, which is shown as read-only.
     """
 
     def __init__(self, admin: AdminService, node_id: int, own: Mapping[str, str]) -> None:
         self._admin = admin
         self._node_id = node_id
-        self._own = own
+        self._static_config = own
 
     async def describe(self, _client: Client, request: DescribeConfigsRequest) -> DescribeConfigsResponse:
         """Answer DescribeConfigs."""
-        found = await map_in_pieces(request.resources, lambda each: self._describe(each, request))
-        return DescribeConfigsResponse(results=tuple(found))
+        results = await map_in_pieces(request.resources, lambda resource: self._describe(resource, request))
+        return DescribeConfigsResponse(results=tuple(results))
 
-    def _describe(self, wanted: DescribeConfigsResource, request: DescribeConfigsRequest) -> DescribeConfigsResult:
-        result = DescribeConfigsResult(resource_type=wanted.resource_type, resource_name=wanted.resource_name)
+    def _describe(self, requested: DescribeConfigsResource, request: DescribeConfigsRequest) -> DescribeConfigsResult:
+        result = DescribeConfigsResult(resource_type=requested.resource_type, resource_name=requested.resource_name)
         try:
-            resource = _resource(wanted.resource_type, wanted.resource_name)
+            resource = _resource(requested.resource_type, requested.resource_name)
             entries = self._entries(resource, request)
         except OttlaError as error:
             result.error_code, result.error_message = error.code, str(error)
             return result
-        keys = wanted.configuration_keys
-        result.configs = tuple(each for each in entries if not keys or each.name in keys)
+        keys = requested.configuration_keys
+        result.configs = tuple(entry for entry in entries if not keys or entry.name in keys)
         return result
 
     def _entries(
         self, resource: ConfigResource, request: DescribeConfigsRequest
     ) -> list[DescribeConfigsResourceResult]:
-        entries = [shown(resource, each, request) for each in self._admin.configs(resource)]
+        entries = [shown(resource, setting, request) for setting in self._admin.configs(resource)]
         if resource == broker_resource(self._node_id):
             entries += [
                 DescribeConfigsResourceResult(
-                    name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=2
+                    name=key, value=value, read_only=True, config_source=STATIC_SOURCE, config_type=STRING
                 )
-                for key, value in self._own.items()
+                for key, value in self._static_config.items()
             ]
         return entries
 
     async def alter(self, client: Client, request: whole.AlterConfigsRequest) -> whole.AlterConfigsResponse:
         """Answer AlterConfigs: keys that are missing in the request are unset."""
-        changes = ((each, partial(self._replacing_change, each.configs)) for each in request.resources)
+        changes = ((resource, partial(self._replacing_change, resource.configs)) for resource in request.resources)
         responses = await self._alter_all(client, changes, request.validate_only, whole.AlterConfigsResourceResponse)
         return whole.AlterConfigsResponse(responses=responses)
 
-    def _replacing_change(self, wanted: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
-        values = {each.name: each.value for each in wanted if each.value is not None}
-        if len(values) < len(wanted):
+    def _replacing_change(self, configs: Sequence[whole.AlterableConfig], resource: ConfigResource) -> ConfigChange:
+        values = {config.name: config.value for config in configs if config.value is not None}
+        if len(values) < len(configs):
             raise InvalidRequestError(f"a key of {resource.name} is null or occurs twice: leave a key out to unset it")
         # Kafka's clients do not know these keys, and must not turn the backup off by omitting them.
-        now = [key for key in self._admin.image.config(resource) if key not in BACKUP_KEYS]
-        return ConfigChange(resource=resource, set=values, unset=tuple(key for key in now if key not in values))
+        current = [key for key in self._admin.image.config(resource) if key not in BACKUP_KEYS]
+        return ConfigChange(resource=resource, set=values, unset=tuple(key for key in current if key not in values))
 
     async def alter_incrementally(
         self, client: Client, request: incremental.IncrementalAlterConfigsRequest
     ) -> incremental.IncrementalAlterConfigsResponse:
         """Answer IncrementalAlterConfigs (KIP-339)."""
-        changes = ((each, partial(self._incremental, each.configs)) for each in request.resources)
+        changes = ((resource, partial(self._incremental, resource.configs)) for resource in request.resources)
         responses = await self._alter_all(
             client, changes, request.validate_only, incremental.AlterConfigsResourceResponse
         )
         return incremental.IncrementalAlterConfigsResponse(responses=responses)
 
-    def _incremental(self, wanted: Sequence[incremental.AlterableConfig], resource: ConfigResource) -> ConfigChange:
-        names = [each.name for each in wanted]
+    def _incremental(self, configs: Sequence[incremental.AlterableConfig], resource: ConfigResource) -> ConfigChange:
+        names = [config.name for config in configs]
         if len(set(names)) < len(names):
             raise InvalidRequestError(f"a key of {resource.name} occurs twice in one request")
-        setting: dict[str, str] = {}
-        for each in wanted:
-            if each.config_operation == SET and each.value is not None:
-                setting[each.name] = each.value
-            elif each.config_operation in (APPEND, SUBTRACT):
-                setting[each.name] = self._list(resource, each)
-            elif each.config_operation != DELETE:
-                raise InvalidRequestError(f"{each.name}: operation {each.config_operation} with value {each.value!r}")
+        values: dict[str, str] = {}
+        for config in configs:
+            if config.config_operation == SET and config.value is not None:
+                values[config.name] = config.value
+            elif config.config_operation in (APPEND, SUBTRACT):
+                values[config.name] = self._list(resource, config)
+            elif config.config_operation != DELETE:
+                raise InvalidRequestError(
+                    f"{config.name}: operation {config.config_operation} with value {config.value!r}"
+                )
         # Deletions of unknown keys are ignored: MirrorMaker 2 and Kafka's own tools delete every key that Kafka has.
-        unset = tuple(each.name for each in wanted if each.config_operation == DELETE and is_known(resource, each.name))
-        return ConfigChange(resource=resource, set=setting, unset=unset)
+        unset = tuple(
+            config.name for config in configs if config.config_operation == DELETE and is_known(resource, config.name)
+        )
+        return ConfigChange(resource=resource, set=values, unset=unset)
 
-    def _list(self, resource: ConfigResource, wanted: incremental.AlterableConfig) -> str:
-        if wanted.name not in LISTS:
-            raise InvalidConfigError(f"{wanted.name} is not a list: it can only be set")
+    def _list(self, resource: ConfigResource, config: incremental.AlterableConfig) -> str:
+        if config.name not in LISTS:
+            raise InvalidConfigError(f"{config.name} is not a list: it can only be set")
         config_layers = self._admin.settings_layers(resource)
         text = (
-            config_layers.topic_value(wanted.name)
+            config_layers.topic_value(config.name)
             if resource.type == ResourceType.TOPIC
-            else config_layers.broker_value(wanted.name)
+            else config_layers.broker_value(config.name)
         )[0]
-        now = [each for each in text.split(",") if each]
-        named = [each.strip() for each in (wanted.value or "").split(",") if each.strip()]
-        if wanted.config_operation == APPEND:
-            now += [each for each in named if each not in now]
+        items = [item for item in text.split(",") if item]
+        named = [item.strip() for item in (config.value or "").split(",") if item.strip()]
+        if config.config_operation == APPEND:
+            items += [item for item in named if item not in items]
         else:
-            now = [each for each in now if each not in named]
-        return ",".join(now)
+            items = [item for item in items if item not in named]
+        return ",".join(items)
 
     async def _alter_all(
         self, client: Client, changes: Iterable[_ResourceChange], validate_only: bool, response_type: type[_ResponseT]
@@ -153,13 +156,15 @@ class KafkaConfigs:
         """Change one resource after the other, and return a response for each."""
         responses = []
         yield_budget = YieldBudget()
-        for each, change in changes:
+        for resource, change in changes:
             await yield_budget.pause()
-            refusal = await self._alter(client.caller, each.resource_type, each.resource_name, validate_only, change)
+            refusal = await self._alter(
+                client.caller, resource.resource_type, resource.resource_name, validate_only, change
+            )
             responses.append(
                 response_type(
-                    resource_type=each.resource_type,
-                    resource_name=each.resource_name,
+                    resource_type=resource.resource_type,
+                    resource_name=resource.resource_name,
                     error_code=ErrorCode.NONE if refusal is None else refusal.code,
                     error_message=None if refusal is None else refusal.message,
                 )
@@ -175,19 +180,12 @@ class KafkaConfigs:
         change: Callable[[ConfigResource], ConfigChange],
     ) -> Refusal | None:
         try:
-            wanted = change(_resource(resource_type, name))
+            request = AlterConfigs(changes=(change(_resource(resource_type, name)),), validate_only=validate_only)
+            reply = await self._admin.change(caller, request, CHANGE_TIMEOUT_S)
         except OttlaError as error:
             return Refusal.of(error)
-        request = AlterConfigs(changes=(wanted,), validate_only=validate_only)
-        outcome: list[Refusal | None] = []
-
-        async def ask() -> None:
-            reply = await self._admin.change(caller, request, CHANGE_S)
-            assert isinstance(reply, ConfigsAltered), reply
-            outcome.append(reply.changes[0].refusal)
-
-        refused = await refusal_of(ask)
-        return refused if refused is not None else outcome[0]
+        assert isinstance(reply, ConfigsAltered), reply
+        return reply.changes[0].refusal
 
     async def list_resources(self, client: Client, request: ListConfigResourcesRequest) -> ListConfigResourcesResponse:
         """Answer ListConfigResources (KIP-1142). Its first version only lists client metrics subscriptions."""
@@ -195,11 +193,11 @@ class KafkaConfigs:
             kinds: Iterable[int] = (CLIENT_METRICS,)
         else:
             kinds = request.resource_types or (TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP)
-        unknown = [each for each in kinds if each not in RESOURCE_TYPES and each != BROKER_LOGGER]
+        unknown = [kind for kind in kinds if kind not in RESOURCE_TYPES and kind != BROKER_LOGGER]
         if unknown:
             return ListConfigResourcesResponse(error_code=ErrorCode.UNSUPPORTED_VERSION)
         try:
-            found = tuple(
+            resources = tuple(
                 ListedResource(resource_name=name, resource_type=kind)
                 for kind in dict.fromkeys(kinds)
                 if kind != BROKER_LOGGER
@@ -207,7 +205,7 @@ class KafkaConfigs:
             )
         except OttlaError as error:
             return ListConfigResourcesResponse(error_code=error.code)
-        return ListConfigResourcesResponse(config_resources=found)
+        return ListConfigResourcesResponse(config_resources=resources)
 
 
 def _resource(kind: int, name: str) -> ConfigResource:

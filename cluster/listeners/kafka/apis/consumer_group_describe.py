@@ -39,12 +39,12 @@ class KafkaConsumerGroupDescribe:
         for group_id in request.group_ids:
             await yield_budget.pause()
             try:
-                found = self._described(self._groups.describe_consumer(client.caller, group_id))
+                group = self._described(self._groups.describe_consumer(client.caller, group_id))
                 if request.include_authorized_operations:
-                    found.authorized_operations = GROUP_OPERATIONS
+                    group.authorized_operations = GROUP_OPERATIONS
             except OttlaError as error:
-                found = DescribedGroup(group_id=group_id, error_code=error.code, error_message=str(error))
-            groups.append(found)
+                group = DescribedGroup(group_id=group_id, error_code=error.code, error_message=str(error))
+            groups.append(group)
         return ConsumerGroupDescribeResponse(groups=tuple(groups))
 
     def _described(self, group: ConsumerGroupView) -> DescribedGroup:
@@ -54,7 +54,7 @@ class KafkaConsumerGroupDescribe:
             group_epoch=group.epoch,
             assignment_epoch=group.assignment_epoch,
             assignor_name=group.assignor,
-            members=tuple(self._member(each) for each in group.members),
+            members=tuple(self._member(member) for member in group.members),
         )
 
     def _member(self, view: ConsumerMemberView) -> Member:

@@ -14,7 +14,7 @@ from ottla.cluster.listeners.kafka.request import (
     Client,
     ClientSoftware,
     KafkaApi,
-    answer_bytes,
+    encode_response,
     long_lists,
     read,
     serve,
@@ -34,7 +34,7 @@ from ottla.wire.messages.fetch import FetchRequest
 from ottla.wire.produce import FLEXIBLE as PRODUCE_FLEXIBLE
 from ottla.wire.schema import Request, Response
 
-_UNDERSTOOD = dict(MESSAGES)
+_SUPPORTED_VERSIONS = dict(MESSAGES)
 MUTATIONS = (ApiKey.CREATE_TOPICS, ApiKey.DELETE_TOPICS, ApiKey.CREATE_PARTITIONS)
 
 
@@ -77,7 +77,7 @@ class ApiDispatcher:
         flexible = self._flexible.get(key)
         if flexible is None:
             raise UnsupportedVersionError(f"a request with the API key {key}")
-        first, last = _UNDERSTOOD[key]
+        first, last = _SUPPORTED_VERSIONS[key]
         known = first <= version <= last
         if not known and key != ApiKey.API_VERSIONS:
             raise UnsupportedVersionError(
@@ -88,15 +88,16 @@ class ApiDispatcher:
     async def serve(
         self, client: Client, header: RequestHeader, frame: memoryview, mute: Callable[[float], None]
     ) -> Sequence[Buffer]:
-        """Return the response to any request but Produce and ApiVersions, in pieces. mute: as in KafkaFetch.answer.
-        Raises WireError.
+        """Return the response to any request but Produce and ApiVersions, in pieces.
+
+        `mute` is called with the seconds for which the connection must be throttled. Raises WireError.
         """
         if header.api_key == ApiKey.FETCH:
             request = await read(FetchRequest, header, frame)
             flexible = header.api_version >= FetchRequest.FLEXIBLE
             head = response_header(ApiKey.FETCH, header.correlation_id, flexible=flexible)
-            asked = PollRequest(frame, header.body_at)
-            work = self._fetch.answer(client, request, mute, asked)
+            poll = PollRequest(frame, header.body_at)
+            work = self._fetch.answer(client, request, mute, poll)
             pieces = await (work if self._quotas.is_empty else self._quotas.timed(client.caller, work))
             if len(frame) > MAX_BYTES_PER_STEP:
                 lists = [*long_lists(request)]
@@ -125,7 +126,7 @@ class ApiDispatcher:
 
     def api_versions(self, header: RequestHeader, frame: memoryview) -> tuple[Sequence[Buffer], ClientSoftware]:
         """Return the response, and the client's software name and version. Raises WireError."""
-        first, last = _UNDERSTOOD[ApiKey.API_VERSIONS]
+        first, last = _SUPPORTED_VERSIONS[ApiKey.API_VERSIONS]
         known = first <= header.api_version <= last
         software = ClientSoftware("", "")
         if known:
@@ -146,5 +147,5 @@ class ApiDispatcher:
             ),
         )
         # A client with an unknown version can read a response of version 0.
-        spoken = header if known else header._replace(api_version=0)
-        return [answer_bytes(response, spoken)], software
+        response_format = header if known else header._replace(api_version=0)
+        return [encode_response(response, response_format)], software

@@ -72,21 +72,23 @@ class KafkaFetch:
         self.idle_polls = IdlePolls(handler, sessions, quotas)
 
     async def answer(
-        self, client: Client, request: FetchRequest, mute: Callable[[float], None], asked: PollRequest | None = None
+        self, client: Client, request: FetchRequest, mute: Callable[[float], None], poll: PollRequest | None = None
     ) -> Sequence[Buffer]:
-        """Return the response body in pieces. mute: called with the seconds for which the connection must be throttled.
-        asked: the encoded request, to recognize a repetition.
+        """Return the response body in pieces.
+
+        `mute` is called with the seconds for which the connection must be throttled. `poll` is the encoded request, by
+        which a repetition is recognized.
         """
         # The connection counts what it cannot send at once.
         with self._unsent.reserve(client.caller.principal, client.connection_id) as reservation:
-            return await self._answer(client, request, mute, asked, reservation)
+            return await self._answer(client, request, mute, poll, reservation)
 
     async def _answer(
         self,
         client: Client,
         request: FetchRequest,
         mute: Callable[[float], None],
-        asked: PollRequest | None,
+        poll: PollRequest | None,
         reservation: Reservation,
     ) -> Sequence[Buffer]:
         version = client.api_version
@@ -101,7 +103,7 @@ class KafkaFetch:
         if session is not None:
             session_id = session.session_id
             incremental = request.session_epoch > INITIAL_EPOCH
-            included = await map_in_pieces(results, lambda each: _must_send(session, *each))
+            included = await map_in_pieces(results, lambda entry: _must_send(session, *entry))
             if incremental:
                 results = list(compress(results, included))
         yield_budget = YieldBudget()
@@ -109,7 +111,7 @@ class KafkaFetch:
         throttle_s = max(throttle_s, self.quotas.request_throttle_s(client.caller))
         if throttle_s:
             mute(throttle_s)
-        leaders = {each.leader_id for _, each in results if each.leader_id >= 0}
+        leaders = {partition.leader_id for _, partition in results if partition.leader_id >= 0}
         await yield_budget.pause()
         endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
 
@@ -124,8 +126,8 @@ class KafkaFetch:
 
         pieces = encoded() if len(results) <= MAX_PARTITIONS_PER_STEP else await run_in_cpu_thread(encoded)
         answered_all = session is None and len(read) == len(partitions)
-        if asked is not None and client.connection is not None and (answered_all or not results):
-            client.connection.idle_poll = self.idle_polls.remember(client.caller, asked, request, session, read, pieces)
+        if poll is not None and client.connection is not None and (answered_all or not results):
+            client.connection.idle_poll = self.idle_polls.remember(client.caller, poll, request, session, read, pieces)
         if len(results) > MAX_PARTITIONS_PER_STEP:
             lists: list[list[Any]] = [list(partitions), list(results), list(read)]
             del partitions, results, read
@@ -136,16 +138,16 @@ class KafkaFetch:
         self, request: FetchRequest, principal: str
     ) -> tuple[FetchSession | None, Sequence[tuple[PartitionKey, RequestedPartition]]]:
         """Return the partitions to read and their session. Raises session errors and WireError."""
-        wanted = await _requested_partitions(request.topics)
+        requested = await _requested_partitions(request.topics)
         session_id = self._sessions.own_id(request.session_id, principal)
         if request.session_epoch in (INITIAL_EPOCH, FINAL_EPOCH):
             self._sessions.end(session_id)
             if request.session_epoch == FINAL_EPOCH:
-                return None, wanted
-            return self._sessions.create_session(wanted, principal), wanted
+                return None, requested
+            return self._sessions.create_session(requested, principal), requested
         forgotten = _forgotten(request.forgotten_topics_data)
-        session = self._sessions.continue_session(session_id, request.session_epoch, wanted, forgotten)
-        return session, list(session.wanted.items())
+        session = self._sessions.continue_session(session_id, request.session_epoch, requested, forgotten)
+        return session, list(session.partitions.items())
 
     async def _read(
         self,
@@ -160,7 +162,7 @@ class KafkaFetch:
         results: dict[PartitionKey, PartitionFetched] = {}
         image = self._metadata.image
         yield_budget = YieldBudget()
-        for key, wanted in partitions:
+        for key, requested in partitions:
             await yield_budget.pause()
             name = key.topic
             if by_id:
@@ -171,18 +173,18 @@ class KafkaFetch:
                     continue
                 name = topic.name
             known.append(
-                (key, FetchPosition(name, key.partition, wanted.offset, wanted.leader_epoch, wanted.max_bytes))
+                (key, FetchPosition(name, key.partition, requested.offset, requested.leader_epoch, requested.max_bytes))
             )
-        asked = await collect_in_pieces((each for _, each in known), yield_budget)
+        positions = await collect_in_pieces((position for _, position in known), yield_budget)
         wait_s = 0.0 if results else min(max(request.max_wait_ms, 0) / 1000, MAX_WAIT_S)
-        most = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES)
-        most = self.quotas.limit_to_burst(client.caller, CONSUMER_BYTE_RATE, most)
-        found = await self._handler.fetch(
+        max_bytes = min(max(request.max_bytes, 0), MAX_RESPONSE_BYTES)
+        max_bytes = self.quotas.limit_to_burst(client.caller, CONSUMER_BYTE_RATE, max_bytes)
+        reads = await self._handler.fetch(
             client.caller,
-            asked,
+            positions,
             max_wait_s=wait_s,
             min_bytes=request.min_bytes,
-            max_bytes=most,
+            max_bytes=max_bytes,
             reader=FetchClient(
                 client.api_version >= ANY_REPLICA_FROM,
                 self._racks.near(request.rack_id, client.caller.listener) if request.rack_id else None,
@@ -192,16 +194,16 @@ class KafkaFetch:
             reservation=reservation,
             counted=False,
         )
-        is_served, throttle_s = self._charge(client, sum(len(result.batches) for result in found))
+        is_served, throttle_s = self._charge(client, sum(len(result.batches) for result in reads))
         if not is_served:
-            found = await map_in_pieces(found, lambda result: result._replace(batches=EMPTY, aborted=()))
-        for position, result in zip(asked, found, strict=True):
+            reads = await map_in_pieces(reads, lambda result: result._replace(batches=EMPTY, aborted=()))
+        for position, result in zip(positions, reads, strict=True):
             self._handler.answered(position, result, len(result.batches))
         fetched = await map_in_pieces(
-            found, partial(_fetched, client.api_version, lists_aborted=bool(request.isolation_level))
+            reads, partial(_fetched, client.api_version, lists_aborted=bool(request.isolation_level))
         )
         results |= zip((key for key, _ in known), fetched, strict=True)
-        read = await collect_in_pieces(zip(asked, found, strict=True))
+        read = await collect_in_pieces(zip(positions, reads, strict=True))
         return await collect_in_pieces((key, results[key]) for key, _ in partitions), read, throttle_s
 
     def _charge(self, client: Client, size: int) -> tuple[bool, float]:
@@ -214,9 +216,9 @@ class KafkaFetch:
         return True, self.quotas.charge_quota(client.caller, CONSUMER_BYTE_RATE, size)
 
 
-def _must_send(session: FetchSession, key: PartitionKey, found: PartitionFetched) -> bool:
-    now = SentPartition(found.high_watermark, found.log_start_offset, found.error_code)
-    return session.must_send(key, now, len(found.records)) or found.preferred_read_replica >= 0
+def _must_send(session: FetchSession, key: PartitionKey, partition: PartitionFetched) -> bool:
+    state = SentPartition(partition.high_watermark, partition.log_start_offset, partition.error_code)
+    return session.must_send(key, state, len(partition.records)) or partition.preferred_read_replica >= 0
 
 
 async def _requested_partitions(topics: Sequence[FetchTopic]) -> list[tuple[PartitionKey, RequestedPartition]]:
@@ -238,20 +240,20 @@ def _forgotten(topics: Iterable[ForgottenTopic]) -> Iterable[PartitionKey]:
             yield PartitionKey(topic.topic, topic.topic_id, partition)
 
 
-def _fetched(version: int, found: Fetched, *, lists_aborted: bool) -> PartitionFetched:
-    if found.error is not None:
-        if found.error.code is ErrorCode.KAFKA_STORAGE_ERROR and version < STORAGE_ERROR_FROM:
-            return PartitionFetched(found.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1, EMPTY)
-        return _failed(found.partition, found.error)
+def _fetched(version: int, result: Fetched, *, lists_aborted: bool) -> PartitionFetched:
+    if result.error is not None:
+        if result.error.code is ErrorCode.KAFKA_STORAGE_ERROR and version < STORAGE_ERROR_FROM:
+            return PartitionFetched(result.partition, ErrorCode.NOT_LEADER_OR_FOLLOWER, -1, -1, EMPTY)
+        return _failed(result.partition, result.error)
     return PartitionFetched(
-        found.partition,
+        result.partition,
         ErrorCode.NONE,
-        found.high_watermark,
-        found.log_start_offset,
-        found.batches,
-        preferred_read_replica=found.read_from,
-        last_stable_offset=found.last_stable_offset,
-        aborted=found.aborted if lists_aborted else None,
+        result.high_watermark,
+        result.log_start_offset,
+        result.batches,
+        preferred_read_replica=result.read_from,
+        last_stable_offset=result.last_stable_offset,
+        aborted=result.aborted if lists_aborted else None,
     )
 
 
@@ -264,6 +266,6 @@ def _failed(partition: int, error: OttlaError) -> PartitionFetched:
 
 def _by_topic(results: Iterable[tuple[PartitionKey, PartitionFetched]]) -> list[TopicFetched]:
     topics: dict[tuple[str, UUID | None], list[PartitionFetched]] = {}
-    for key, found in results:
-        topics.setdefault((key.topic, key.topic_id), []).append(found)
-    return [TopicFetched(*topic, found) for topic, found in topics.items()]
+    for key, partition in results:
+        topics.setdefault((key.topic, key.topic_id), []).append(partition)
+    return [TopicFetched(*topic, partitions) for topic, partitions in topics.items()]

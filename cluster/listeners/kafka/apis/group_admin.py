@@ -26,7 +26,7 @@ from ottla.wire.messages.list_groups import ListedGroup, ListGroupsRequest, List
 NOT_FOUND_IS_AN_ERROR = 6
 # Bit n stands for Kafka's AclOperation n: READ, DELETE, DESCRIBE.
 GROUP_OPERATIONS = sum(1 << bit for bit in (3, 6, 8))
-NOT_ASKED = -(2**31)
+OPERATIONS_OMITTED = -(2**31)
 DEAD = "Dead"
 
 
@@ -55,31 +55,31 @@ class KafkaGroupAdmin:
                 await yield_budget.pause()
                 coordinators.append(await self._find(client, key, request))
             return FindCoordinatorResponse(coordinators=tuple(coordinators))
-        found = await self._find(client, request.key, request)
+        coordinator = await self._find(client, request.key, request)
         return FindCoordinatorResponse(
-            error_code=found.error_code,
-            error_message=found.error_message,
-            node_id=found.node_id,
-            host=found.host,
-            port=found.port,
+            error_code=coordinator.error_code,
+            error_message=coordinator.error_message,
+            node_id=coordinator.node_id,
+            host=coordinator.host,
+            port=coordinator.port,
         )
 
     async def _find(self, client: Client, key: str, request: FindCoordinatorRequest) -> Coordinator:
-        nowhere = Coordinator(key=key, node_id=-1, port=-1)
+        failure = Coordinator(key=key, node_id=-1, port=-1)
         if request.key_type not in self._locators:
-            nowhere.error_code = ErrorCode.INVALID_REQUEST
-            return nowhere
+            failure.error_code = ErrorCode.INVALID_REQUEST
+            return failure
         try:
             node_id = await self._locators[request.key_type].coordinator(client.caller, key)
         except OttlaError as error:
-            nowhere.error_code = known_code(error.code, ApiKey.FIND_COORDINATOR, client.api_version)
-            nowhere.error_message = str(error)
-            return nowhere
+            failure.error_code = known_code(error.code, ApiKey.FIND_COORDINATOR, client.api_version)
+            failure.error_message = str(error)
+            return failure
         endpoint = kafka_endpoint(self._metadata.image, node_id, client.caller.listener)
         if endpoint is None:
-            nowhere.error_code = ErrorCode.COORDINATOR_NOT_AVAILABLE
-            nowhere.error_message = f"node {node_id} has no Kafka listener"
-            return nowhere
+            failure.error_code = ErrorCode.COORDINATOR_NOT_AVAILABLE
+            failure.error_message = f"node {node_id} has no Kafka listener"
+            return failure
         return Coordinator(key=key, node_id=node_id, host=endpoint.host, port=endpoint.port)
 
     async def describe(self, client: Client, request: DescribeGroupsRequest) -> DescribeGroupsResponse:
@@ -89,37 +89,37 @@ class KafkaGroupAdmin:
         for group_id in request.groups:
             await yield_budget.pause()
             try:
-                found = _described(self._groups.describe(client.caller, group_id))
+                group = _described(self._groups.describe(client.caller, group_id))
             except GroupIdNotFoundError as error:
-                found = DescribedGroup(group_id=group_id, group_state=DEAD)
+                group = DescribedGroup(group_id=group_id, group_state=DEAD)
                 if client.api_version >= NOT_FOUND_IS_AN_ERROR:
-                    found.error_code, found.error_message = error.code, str(error)
+                    group.error_code, group.error_message = error.code, str(error)
             except OttlaError as error:
-                found = DescribedGroup(group_id=group_id, error_code=error.code)
-                found.error_message = str(error)
-            if request.include_authorized_operations and not found.error_code:
-                found.authorized_operations = GROUP_OPERATIONS
-            groups.append(found)
+                group = DescribedGroup(group_id=group_id, error_code=error.code)
+                group.error_message = str(error)
+            if request.include_authorized_operations and not group.error_code:
+                group.authorized_operations = GROUP_OPERATIONS
+            groups.append(group)
         return DescribeGroupsResponse(groups=tuple(groups))
 
     async def list_all(self, _client: Client, request: ListGroupsRequest) -> ListGroupsResponse:
         """Answer ListGroups with the groups that this broker coordinates."""
         try:
-            found = self._groups.list_all()
+            groups = self._groups.list_all()
         except OttlaError as error:
             return ListGroupsResponse(error_code=error.code)
-        states = {each.lower() for each in request.states_filter}
-        types = {each.lower() for each in request.types_filter}
+        states = {state.lower() for state in request.states_filter}
+        types = {group_type.lower() for group_type in request.types_filter}
         return ListGroupsResponse(
             groups=tuple(
                 ListedGroup(
-                    group_id=each.group_id,
-                    protocol_type=each.protocol_type,
-                    group_state=each.state,
-                    group_type=each.group_type,
+                    group_id=group.group_id,
+                    protocol_type=group.protocol_type,
+                    group_state=group.state,
+                    group_type=group.group_type,
                 )
-                for each in found
-                if (not states or each.state.lower() in states) and (not types or each.group_type.lower() in types)
+                for group in groups
+                if (not states or group.state.lower() in states) and (not types or group.group_type.lower() in types)
             )
         )
 
@@ -138,21 +138,21 @@ class KafkaGroupAdmin:
         return DeleteGroupsResponse(results=tuple(results))
 
 
-def _described(found: GroupView) -> DescribedGroup:
+def _described(group: GroupView) -> DescribedGroup:
     return DescribedGroup(
-        group_id=found.group_id,
-        group_state=found.state,
-        protocol_type=found.protocol_type,
-        protocol_data=found.protocol,
+        group_id=group.group_id,
+        group_state=group.state,
+        protocol_type=group.protocol_type,
+        protocol_data=group.protocol,
         members=tuple(
             DescribedGroupMember(
-                member_id=each.member_id,
-                group_instance_id=each.instance_id,
-                client_id=each.client_id,
-                client_host=each.host,
-                member_metadata=each.metadata,
-                member_assignment=each.assignment,
+                member_id=member.member_id,
+                group_instance_id=member.instance_id,
+                client_id=member.client_id,
+                client_host=member.host,
+                member_metadata=member.metadata,
+                member_assignment=member.assignment,
             )
-            for each in found.members
+            for member in group.members
         ),
     )

@@ -54,9 +54,11 @@ class KafkaGroupOffsets:
         if client.api_version < TOPIC_IDS:
             response = await self._groups.commit(client.caller, request)
             if client.api_version < MISSING_GROUP_FROM:
-                for each in await collect_in_pieces(each for topic in response.topics for each in topic.partitions):
-                    if each.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
-                        each.error_code = ErrorCode.ILLEGAL_GENERATION
+                for partition in await collect_in_pieces(
+                    partition for topic in response.topics for partition in topic.partitions
+                ):
+                    if partition.error_code == ErrorCode.GROUP_ID_NOT_FOUND:
+                        partition.error_code = ErrorCode.ILLEGAL_GENERATION
             return response
         unknown: list[OffsetCommitResponseTopic] = []
         known: list[OffsetCommitRequestTopic] = []
@@ -74,9 +76,9 @@ class KafkaGroupOffsets:
                     partitions=await collect_in_pieces(
                         (
                             OffsetCommitResponsePartition(
-                                partition_index=each.partition_index, error_code=ErrorCode.UNKNOWN_TOPIC_ID
+                                partition_index=partition.partition_index, error_code=ErrorCode.UNKNOWN_TOPIC_ID
                             )
-                            for each in topic.partitions
+                            for partition in topic.partitions
                         ),
                         yield_budget,
                     ),
@@ -88,8 +90,8 @@ class KafkaGroupOffsets:
         return response
 
     def _name(self, topic_id: UUID | None) -> str | None:
-        found = None if topic_id is None else self._metadata.image.topics_by_id.get(topic_id)
-        return None if found is None else found.name
+        topic = None if topic_id is None else self._metadata.image.topics_by_id.get(topic_id)
+        return None if topic is None else topic.name
 
     async def fetch(self, client: Client, request: OffsetFetchRequest) -> OffsetFetchResponse:
         """Answer OffsetFetch, for several groups since version 8."""
@@ -97,21 +99,21 @@ class KafkaGroupOffsets:
         if client.api_version >= MANY_GROUPS:
             by_id = client.api_version >= TOPIC_IDS
             yield_budget = YieldBudget()
-            found_groups = [
+            groups = [
                 await self._fetch_group(
-                    client.caller, each, yield_budget, by_id=by_id, require_stable=request.require_stable
+                    client.caller, group, yield_budget, by_id=by_id, require_stable=request.require_stable
                 )
-                for each in request.groups
+                for group in request.groups
             ]
-            return OffsetFetchResponse(groups=tuple(found_groups))
-        wanted = None
+            return OffsetFetchResponse(groups=tuple(groups))
+        requested = None
         if request.topics is not None:
-            wanted = await collect_in_pieces(
+            requested = await collect_in_pieces(
                 OffsetPartition(topic.name, index) for topic in request.topics for index in topic.partition_indexes
             )
         try:
-            found = self._groups.positions(
-                client.caller, request.group_id, wanted, require_stable=request.require_stable
+            offsets = self._groups.positions(
+                client.caller, request.group_id, requested, require_stable=request.require_stable
             )
         except OttlaError as error:
             return _failed(request, error, client.api_version)
@@ -130,14 +132,14 @@ class KafkaGroupOffsets:
                         for index, position in positions
                     ),
                 )
-                for name, positions in _by_topic(found).items()
+                for name, positions in _by_topic(offsets).items()
             )
         )
 
     async def _fetch_group(
         self,
         caller: Caller,
-        wanted: OffsetFetchRequestGroup,
+        group: OffsetFetchRequestGroup,
         yield_budget: YieldBudget,
         *,
         by_id: bool,
@@ -146,41 +148,41 @@ class KafkaGroupOffsets:
         await yield_budget.pause()
         ids: dict[str, UUID | None] = {}
         unknown: list[OffsetFetchResponseTopics] = []
-        asked: list[OffsetPartition] | None = None
-        if wanted.topics is not None:
-            asked = []
-            for topic in wanted.topics:
+        requested: list[OffsetPartition] | None = None
+        if group.topics is not None:
+            requested = []
+            for topic in group.topics:
                 await yield_budget.pause()
                 name = self._name(topic.topic_id) if by_id else topic.name
                 if name is None:
                     unknown.append(await _unknown(topic, yield_budget))
                     continue
                 ids[name] = topic.topic_id
-                asked += await collect_in_pieces(
+                requested += await collect_in_pieces(
                     (OffsetPartition(name, index) for index in topic.partition_indexes), yield_budget
                 )
         try:
-            found = self._groups.positions(
+            offsets = self._groups.positions(
                 caller,
-                wanted.group_id,
-                asked,
-                member_id=wanted.member_id,
-                member_epoch=wanted.member_epoch,
+                group.group_id,
+                requested,
+                member_id=group.member_id,
+                member_epoch=group.member_epoch,
                 require_stable=require_stable,
             )
         except OttlaError as error:
-            return OffsetFetchResponseGroup(group_id=wanted.group_id, error_code=error.code)
+            return OffsetFetchResponseGroup(group_id=group.group_id, error_code=error.code)
         topics = self._metadata.image.topics_by_name
-        if by_id and asked is None:
+        if by_id and requested is None:
             # The response needs an id for each topic, and a deleted topic no longer has one.
-            found = {where: each for where, each in found.items() if where.topic in topics}
-            ids = {where.topic: topics[where.topic].topic_id for where in found}
+            offsets = {key: offset for key, offset in offsets.items() if key.topic in topics}
+            ids = {key.topic: topics[key.topic].topic_id for key in offsets}
         by_topic: dict[str, list[OffsetFetchResponsePartitions]] = {}
-        for where, position in found.items():
+        for key, position in offsets.items():
             await yield_budget.pause()
-            by_topic.setdefault(where.topic, []).append(
+            by_topic.setdefault(key.topic, []).append(
                 OffsetFetchResponsePartitions(
-                    partition_index=where.partition,
+                    partition_index=key.partition,
                     committed_offset=position.offset,
                     committed_leader_epoch=position.leader_epoch,
                     metadata=position.metadata,
@@ -192,29 +194,32 @@ class KafkaGroupOffsets:
             for name, partitions in by_topic.items()
         )
         return OffsetFetchResponseGroup(
-            group_id=wanted.group_id, topics=(*unknown, *await collect_in_pieces(known, yield_budget))
+            group_id=group.group_id, topics=(*unknown, *await collect_in_pieces(known, yield_budget))
         )
 
     async def delete(self, client: Client, request: OffsetDeleteRequest) -> OffsetDeleteResponse:
         """Answer OffsetDelete."""
-        wanted = await collect_in_pieces(
-            OffsetPartition(topic.name, each.partition_index) for topic in request.topics for each in topic.partitions
+        requested = await collect_in_pieces(
+            OffsetPartition(topic.name, partition.partition_index)
+            for topic in request.topics
+            for partition in topic.partitions
         )
         try:
-            outcome = await self._groups.delete_offsets(client.caller, request.group_id, wanted)
+            outcome = await self._groups.delete_offsets(client.caller, request.group_id, requested)
         except OttlaError as error:
             return OffsetDeleteResponse(error_code=error.code)
         topics: dict[str, list[OffsetDeleteResponsePartition]] = {}
         yield_budget = YieldBudget()
-        for where, refusal in outcome.items():
+        for key, refusal in outcome.items():
             await yield_budget.pause()
             code = ErrorCode.NONE if refusal is None else refusal.code
-            topics.setdefault(where.topic, []).append(
-                OffsetDeleteResponsePartition(partition_index=where.partition, error_code=code)
+            topics.setdefault(key.topic, []).append(
+                OffsetDeleteResponsePartition(partition_index=key.partition, error_code=code)
             )
         return OffsetDeleteResponse(
             topics=await collect_in_pieces(
-                OffsetDeleteResponseTopic(name=name, partitions=tuple(found)) for name, found in topics.items()
+                OffsetDeleteResponseTopic(name=name, partitions=tuple(partitions))
+                for name, partitions in topics.items()
             )
         )
 
@@ -223,10 +228,10 @@ def _code(position: CommittedOffset) -> ErrorCode:
     return ErrorCode.UNSTABLE_OFFSET_COMMIT if position is UNSTABLE_OFFSET else ErrorCode.NONE
 
 
-def _by_topic(found: Mapping[OffsetPartition, CommittedOffset]) -> dict[str, list[tuple[int, CommittedOffset]]]:
+def _by_topic(offsets: Mapping[OffsetPartition, CommittedOffset]) -> dict[str, list[tuple[int, CommittedOffset]]]:
     topics: dict[str, list[tuple[int, CommittedOffset]]] = {}
-    for where, position in found.items():
-        topics.setdefault(where.topic, []).append((where.partition, position))
+    for key, position in offsets.items():
+        topics.setdefault(key.topic, []).append((key.partition, position))
     return topics
 
 

@@ -30,12 +30,12 @@ class KafkaGroups:
 
     def connection_lost(self, connection: Connection) -> None:
         """Report the members of a closed connection as disconnected."""
-        for who in self._connections.connection_lost(connection):
-            self._groups.absent(who)
+        for disconnection in self._connections.connection_lost(connection):
+            self._groups.absent(disconnection)
 
-    def _track_connection(self, client: Client, group_id: str, member_id: str, beat_ms: int | None = None) -> None:
+    def _track_connection(self, client: Client, group_id: str, member_id: str, heartbeat_ms: int | None = None) -> None:
         if client.connection is not None:
-            self._connections.record_request(client.connection, group_id, member_id, beat_ms)
+            self._connections.record_request(client.connection, group_id, member_id, heartbeat_ms)
             if client.connection.gone:
                 # The connection closed while the request was being processed.
                 self.connection_lost(client.connection)
@@ -87,7 +87,7 @@ class KafkaGroups:
         if client.api_version < MANY_MEMBERS_FROM and not request.member_id:
             return LeaveGroupResponse(error_code=ErrorCode.UNKNOWN_MEMBER_ID)
         yield_budget = YieldBudget()
-        for member_id in (request.member_id, *(each.member_id for each in request.members)):
+        for member_id in (request.member_id, *(member.member_id for member in request.members)):
             await yield_budget.pause()
             self._connections.left(request.group_id, member_id)
         try:

@@ -46,30 +46,30 @@ class KafkaLeadership:
         if request.election_type not in (PREFERRED, UNCLEAN):
             return ElectLeadersResponse(error_code=ErrorCode.INVALID_REQUEST)
         named = request.topic_partitions
-        wanted = ElectLeaders(
+        change = ElectLeaders(
             unclean=request.election_type == UNCLEAN,
             partitions=await collect_in_pieces(
                 (topic.topic, number) for topic in named or () for number in topic.partitions
             ),
         )
-        if named is not None and not wanted.partitions:
+        if named is not None and not change.partitions:
             return ElectLeadersResponse()
         try:
-            reply = await self._admin.change(client.caller, wanted, request.timeout_ms / 1000)
+            reply = await self._admin.change(client.caller, change, request.timeout_ms / 1000)
         except OttlaError as error:
             return ElectLeadersResponse(error_code=error.code)
         assert isinstance(reply, LeadersElected), reply
         topics: dict[str, list[PartitionResult]] = {}
         yield_budget = YieldBudget()
-        for each in reply.partitions:
+        for election in reply.partitions:
             await yield_budget.pause()
-            code, message = _outcome(each.refusal)
-            topics.setdefault(each.topic, []).append(
-                PartitionResult(partition_id=each.partition, error_code=code, error_message=message)
+            code, message = _outcome(election.refusal)
+            topics.setdefault(election.topic, []).append(
+                PartitionResult(partition_id=election.partition, error_code=code, error_message=message)
             )
         return ElectLeadersResponse(
             replica_election_results=await collect_in_pieces(
-                ReplicaElectionResult(topic=topic, partition_result=tuple(found)) for topic, found in topics.items()
+                ReplicaElectionResult(topic=topic, partition_result=tuple(results)) for topic, results in topics.items()
             )
         )
 
@@ -89,23 +89,24 @@ class KafkaLeadership:
                     accepted.append(Reassignment(topic=topic.name, partition=index, replicas=replicas or ()))
                 else:
                     refused.append(AlteredReassignment(topic=topic.name, partition=index, refusal=refusal))
-        wanted = Alter(reassignments=tuple(accepted))
+        change = Alter(reassignments=tuple(accepted))
         try:
-            reply = await self._admin.change(client.caller, wanted, request.timeout_ms / 1000)
+            reply = await self._admin.change(client.caller, change, request.timeout_ms / 1000)
         except OttlaError as error:
             return AlterPartitionReassignmentsResponse(error_code=error.code, error_message=str(error))
         assert isinstance(reply, ReassignmentsAltered), reply
         topics: dict[str, list[ReassignablePartitionResponse]] = {}
-        for each in chain(reply.partitions, refused):
+        for result in chain(reply.partitions, refused):
             await yield_budget.pause()
-            code, message = _outcome(each.refusal)
-            topics.setdefault(each.topic, []).append(
-                ReassignablePartitionResponse(partition_index=each.partition, error_code=code, error_message=message)
+            code, message = _outcome(result.refusal)
+            topics.setdefault(result.topic, []).append(
+                ReassignablePartitionResponse(partition_index=result.partition, error_code=code, error_message=message)
             )
         return AlterPartitionReassignmentsResponse(
             allow_replication_factor_change=request.allow_replication_factor_change,
             responses=await collect_in_pieces(
-                ReassignableTopicResponse(name=name, partitions=tuple(found)) for name, found in topics.items()
+                ReassignableTopicResponse(name=name, partitions=tuple(partitions))
+                for name, partitions in topics.items()
             ),
         )
 
@@ -131,21 +132,23 @@ class KafkaLeadership:
         """Answer ListPartitionReassignments for all topics or for those in the request."""
         named: Mapping[str, Iterable[int]] | None = None
         if request.topics is not None:
-            named = {each.name: each.partition_indexes for each in request.topics}
+            named = {entry.name: entry.partition_indexes for entry in request.topics}
         topics: dict[str, list[OngoingPartitionReassignment]] = {}
-        for topic, number, found in self._admin.image.partitions():
-            if not found.reassigning or (named is not None and number not in named.get(topic.name, ())):
+        for topic, number, partition in self._admin.image.partitions():
+            if not partition.reassigning or (named is not None and number not in named.get(topic.name, ())):
                 continue
             topics.setdefault(topic.name, []).append(
                 OngoingPartitionReassignment(
                     partition_index=number,
-                    replicas=found.replicas,
-                    adding_replicas=found.adding,
-                    removing_replicas=found.removing,
+                    replicas=partition.replicas,
+                    adding_replicas=partition.adding,
+                    removing_replicas=partition.removing,
                 )
             )
         return ListPartitionReassignmentsResponse(
-            topics=tuple(OngoingTopicReassignment(name=name, partitions=tuple(found)) for name, found in topics.items())
+            topics=tuple(
+                OngoingTopicReassignment(name=name, partitions=tuple(partitions)) for name, partitions in topics.items()
+            )
         )
 
 

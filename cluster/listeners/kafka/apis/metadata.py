@@ -12,7 +12,7 @@ from ottla.cluster.listeners.kafka.apis.topic_metadata_cache import TOPIC_OPERAT
 from ottla.cluster.listeners.kafka.request import Client
 from ottla.cluster.membership.quorum_service import QuorumService
 from ottla.cluster.security.authorization.authorizer import Authorizer
-from ottla.cluster.security.authorization.request_access import NOT_ASKED, THE_CLUSTER, RequestAccess
+from ottla.cluster.security.authorization.request_access import OPERATIONS_OMITTED, THE_CLUSTER, RequestAccess
 from ottla.cluster.security.authorization.requirements import TOPIC
 from ottla.cluster.security.caller import Caller
 from ottla.cluster.services.admin import AdminService
@@ -34,7 +34,7 @@ from ottla.wire.messages.metadata import (
 
 log = get_logger("kafka")
 
-AUTO_CREATE_S = 2.0
+AUTO_CREATE_TIMEOUT_S = 2.0
 AUTO_CREATE_MAX = 100
 """Maximum number of topics that one request may create."""
 # Bit n stands for Kafka's AclOperation n: every operation that exists for clusters.
@@ -44,7 +44,7 @@ CLUSTER_OPERATIONS = sum(1 << bit for bit in (5, 7, 8, 9, 10, 11, 12))
 class KafkaMetadata:
     """Answers Metadata requests with the brokers, the topics and their leaders.
 
-    `recently_fenced`: fenced brokers that are still listed for librdkafka.
+    For librdkafka, it also lists the brokers that were recently fenced.
     """
 
     def __init__(
@@ -71,61 +71,63 @@ class KafkaMetadata:
         if self._authorizer.enabled and request.topics:
             request.topics, refused = await _authorized(access, self._admin.image, request.topics)
         await self._leader_liveness.settled(lambda image: self._leaders(image, request))
-        wanted = request.topics
+        requested = request.topics
         if not request.allow_auto_topic_creation:
             # Such clients may ask for a topic that another node has just created. Other clients repeat the request
             # until it exists.
-            await self._admin.refresh_topics(each.name for each in wanted or () if each.name)
+            await self._admin.refresh_topics(topic.name for topic in requested or () if topic.name)
         # Use the image from before the creation: a new topic is included in the next response, as with Kafka. Its
         # leaders may need a moment to learn that they lead, and a producer with acks=0 would lose records until then.
         image = self._admin.advertised_metadata.image
         denied: Collection[str] = ()
-        if wanted is not None and request.allow_auto_topic_creation:
-            denied = await self._create_missing(access.as_request("CreateTopics"), image, wanted)
-        found: Sequence[TopicImage | MetadataResponseTopic] = (
-            await access.visible_items(image.topics_by_name.values(), lambda each: (TOPIC, each.name or ""))
+        if requested is not None and request.allow_auto_topic_creation:
+            denied = await self._create_missing(access.as_request("CreateTopics"), image, requested)
+        entries: Sequence[TopicImage | MetadataResponseTopic] = (
+            await access.visible_items(image.topics_by_name.values(), lambda topic: (TOPIC, topic.name or ""))
             if everything
-            else await map_in_pieces(wanted or (), partial(_topic_or_error, image, denied))
+            else await map_in_pieces(requested or (), partial(_topic_or_error, image, denied))
         )
-        supported = TOPIC_OPERATIONS if request.include_topic_authorized_operations else NOT_ASKED
+        supported = TOPIC_OPERATIONS if request.include_topic_authorized_operations else OPERATIONS_OMITTED
         topics = await collect_in_pieces(
-            self._topic_cache.topic(image, each, client.api_version, access.operations(TOPIC, each.name, supported))
-            if isinstance(each, TopicImage)
-            else each
-            for each in found
+            self._topic_cache.topic(image, topic, client.api_version, access.operations(TOPIC, topic.name, supported))
+            if isinstance(topic, TopicImage)
+            else topic
+            for topic in entries
         )
-        alive = {each.node_id for each in image.brokers.values() if not each.fenced}
+        alive = {broker.node_id for broker in image.brokers.values() if not broker.fenced}
         is_librdkafka = client.connection is not None and client.connection.is_librdkafka
         listed = alive | self._recently_fenced.nodes() if is_librdkafka else alive
         return MetadataResponse(
             brokers=tuple(
-                MetadataResponseBroker(node_id=each.node_id, host=each.host, port=each.port, rack=each.rack)
-                for each in node_endpoints(image, listed, client.caller.listener)
+                MetadataResponseBroker(
+                    node_id=endpoint.node_id, host=endpoint.host, port=endpoint.port, rack=endpoint.rack
+                )
+                for endpoint in node_endpoints(image, listed, client.caller.listener)
             ),
             cluster_id=image.cluster_id,
             controller_id=self._controller(alive),
             topics=(*topics, *refused),
             cluster_authorized_operations=cluster_operations(access)
             if request.include_cluster_authorized_operations
-            else NOT_ASKED,
+            else OPERATIONS_OMITTED,
         )
 
     def _leaders(self, image: MetadataImage, request: MetadataRequest) -> Iterable[int]:
         """Return the leaders that the response would contain."""
         if request.topics is None:
             return self._topic_cache.leaders(image)
-        found = (image.topic(each.topic_id or each.name or "") for each in request.topics)
-        return (partition.leader for topic in found if topic is not None for partition in topic.partitions.values())
+        topics = (image.topic(entry.topic_id or entry.name or "") for entry in request.topics)
+        return (partition.leader for topic in topics if topic is not None for partition in topic.partitions.values())
 
     def _controller(self, alive: set[int]) -> int:
         """Return a broker that accepts controller requests: the quorum's leader if it is a live broker, otherwise any
         other.
         """
-        found = self._quorum.leader_id()
-        return found if found in alive else min(alive, default=-1)
+        leader_id = self._quorum.leader_id()
+        return leader_id if leader_id in alive else min(alive, default=-1)
 
     async def _create_missing(
-        self, access: RequestAccess, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
+        self, access: RequestAccess, image: MetadataImage, requested: Iterable[MetadataRequestTopic]
     ) -> Collection[str]:
         """Create missing topics with the cluster's defaults if `auto.create.topics.enable` is set. Internal topics
         need other settings, and the nodes create them.
@@ -133,7 +135,7 @@ class KafkaMetadata:
         Returns the names of those that the client may not create.
         """
         known = image.topics_by_name
-        unknown = await collect_in_pieces(each.name for each in wanted if each.name and each.name not in known)
+        unknown = await collect_in_pieces(topic.name for topic in requested if topic.name and topic.name not in known)
         missing = list(islice(filter(_is_valid, await sort_in_pieces(set(unknown) - RESERVED_TOPICS)), AUTO_CREATE_MAX))
         if not missing or not broker_value(self._admin.own_settings_layers(), "auto.create.topics.enable"):
             return ()
@@ -146,7 +148,7 @@ class KafkaMetadata:
     async def _create(self, caller: Caller, missing: list[str]) -> None:
         request = CreateTopics(topics=tuple(NewTopic(name=name) for name in missing))
         try:
-            await self._admin.change(caller, request, AUTO_CREATE_S)
+            await self._admin.change(caller, request, AUTO_CREATE_TIMEOUT_S)
         except OttlaError as error:
             # Clients retry all the time, so this is logged once.
             if missing != self._not_created:
@@ -158,29 +160,29 @@ class KafkaMetadata:
 
 def cluster_operations(access: RequestAccess) -> int:
     """Return the bits of the operations that a client may perform on the cluster: none without DESCRIBE."""
-    found = access.operations(*THE_CLUSTER, CLUSTER_OPERATIONS)
-    return found if found >> Operation.DESCRIBE & 1 else 0
+    operations = access.operations(*THE_CLUSTER, CLUSTER_OPERATIONS)
+    return operations if operations >> Operation.DESCRIBE & 1 else 0
 
 
 async def _authorized(
-    access: RequestAccess, image: MetadataImage, wanted: Iterable[MetadataRequestTopic]
+    access: RequestAccess, image: MetadataImage, requested: Iterable[MetadataRequestTopic]
 ) -> tuple[tuple[MetadataRequestTopic, ...], list[MetadataResponseTopic]]:
     """Return the topics that the client may describe, and the refusals of the others. A refusal contains only what the
     client has sent, so that it shows neither whether a name exists nor which name an id has.
     """
     allowed, refused = [], []
     yield_budget = YieldBudget()
-    for each in wanted:
+    for entry in requested:
         await yield_budget.pause()
-        name, code = each.name or "", ErrorCode.TOPIC_AUTHORIZATION_FAILED
-        if each.topic_id is not None:
-            found = image.topics_by_id.get(each.topic_id)
-            name, code = ("", ErrorCode.UNKNOWN_TOPIC_ID) if found is None else (found.name, code)
+        name, code = entry.name or "", ErrorCode.TOPIC_AUTHORIZATION_FAILED
+        if entry.topic_id is not None:
+            topic = image.topics_by_id.get(entry.topic_id)
+            name, code = ("", ErrorCode.UNKNOWN_TOPIC_ID) if topic is None else (topic.name, code)
         if code is ErrorCode.UNKNOWN_TOPIC_ID or access.denial(TOPIC, name) is not None:
-            shown = name if each.topic_id is None else each.name
-            refused.append(MetadataResponseTopic(error_code=code, topic_id=each.topic_id, name=shown))
+            shown = name if entry.topic_id is None else entry.name
+            refused.append(MetadataResponseTopic(error_code=code, topic_id=entry.topic_id, name=shown))
         else:
-            allowed.append(MetadataRequestTopic(topic_id=each.topic_id, name=name))
+            allowed.append(MetadataRequestTopic(topic_id=entry.topic_id, name=name))
     return tuple(allowed), refused
 
 
@@ -193,14 +195,14 @@ def _is_valid(name: str) -> bool:
 
 
 def _topic_or_error(
-    image: MetadataImage, denied: Collection[str], wanted: MetadataRequestTopic
+    image: MetadataImage, denied: Collection[str], entry: MetadataRequestTopic
 ) -> TopicImage | MetadataResponseTopic:
-    found = image.topic(wanted.topic_id or wanted.name or "")
-    if found is not None:
-        return found
-    if wanted.topic_id is not None:
-        return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, topic_id=wanted.topic_id, name=wanted.name)
-    name = wanted.name or ""
+    topic = image.topic(entry.topic_id or entry.name or "")
+    if topic is not None:
+        return topic
+    if entry.topic_id is not None:
+        return MetadataResponseTopic(error_code=ErrorCode.UNKNOWN_TOPIC_ID, topic_id=entry.topic_id, name=entry.name)
+    name = entry.name or ""
     if name in denied:
         return MetadataResponseTopic(error_code=ErrorCode.TOPIC_AUTHORIZATION_FAILED, name=name)
     code = ErrorCode.UNKNOWN_TOPIC_OR_PARTITION if _is_valid(name) else ErrorCode.INVALID_TOPIC_EXCEPTION

@@ -59,38 +59,38 @@ class KafkaOffsets:
         topics = []
         yield_budget = YieldBudget()
         for topic in request.topics:
-            found = []
-            for each in topic.partitions:
+            partitions = []
+            for query in topic.partitions:
                 await yield_budget.pause()
-                found.append(await self._find(client, topic.name, each, isolation_of(request.isolation_level)))
-            topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(found)))
+                partitions.append(await self._find(client, topic.name, query, isolation_of(request.isolation_level)))
+            topics.append(ListOffsetsTopicResponse(name=topic.name, partitions=tuple(partitions)))
         return ListOffsetsResponse(topics=tuple(topics))
 
     async def _find(
-        self, client: Client, topic: str, wanted: ListOffsetsPartition, isolation: Isolation
+        self, client: Client, topic: str, query: ListOffsetsPartition, isolation: Isolation
     ) -> ListOffsetsPartitionResponse:
-        index = wanted.partition_index
+        index = query.partition_index
         try:
-            self._partition(client.caller, "ListOffsets", topic, index).check_epoch(wanted.current_leader_epoch)
+            self._partition(client.caller, "ListOffsets", topic, index).check_epoch(query.current_leader_epoch)
         except OttlaError as error:
             return ListOffsetsPartitionResponse(partition_index=index, error_code=error.code)
-        if wanted.timestamp < min(_SPECS):
+        if query.timestamp < min(_SPECS):
             return ListOffsetsPartitionResponse(partition_index=index, error_code=ErrorCode.UNSUPPORTED_VERSION)
-        spec = _SPECS.get(wanted.timestamp, OffsetQuery.TIMESTAMP)
-        found = await self._offsets.find(client.caller, topic, index, spec, wanted.timestamp, isolation)
-        if found.error is not None:
-            code = found.error.code
+        spec = _SPECS.get(query.timestamp, OffsetQuery.TIMESTAMP)
+        result = await self._offsets.find(client.caller, topic, index, spec, query.timestamp, isolation)
+        if result.error is not None:
+            code = result.error.code
             if code is ErrorCode.LEADER_NOT_AVAILABLE and client.api_version >= OFFSET_NOT_AVAILABLE_FROM:
                 code = ErrorCode.OFFSET_NOT_AVAILABLE
             elif code is ErrorCode.KAFKA_STORAGE_ERROR:
                 # Not all clients retry a lookup after that error.
-                code = ErrorCode.NOT_LEADER_OR_FOLLOWER if found.error.retriable else code
+                code = ErrorCode.NOT_LEADER_OR_FOLLOWER if result.error.retriable else code
             return ListOffsetsPartitionResponse(partition_index=index, error_code=code)
         return ListOffsetsPartitionResponse(
             partition_index=index,
-            timestamp=found.timestamp_ms,
-            offset=found.offset,
-            leader_epoch=found.leader_epoch if found.offset >= 0 else -1,
+            timestamp=result.timestamp_ms,
+            offset=result.offset,
+            leader_epoch=result.leader_epoch if result.offset >= 0 else -1,
         )
 
     async def for_leader_epoch(
@@ -106,21 +106,21 @@ class KafkaOffsets:
             topics.append(OffsetForLeaderTopicResult(topic=topic.topic, partitions=tuple(ends)))
         return OffsetForLeaderEpochResponse(topics=tuple(topics))
 
-    def _epoch_end(self, caller: Caller, topic: str, wanted: OffsetForLeaderPartition) -> EpochEndOffset:
+    def _epoch_end(self, caller: Caller, topic: str, query: OffsetForLeaderPartition) -> EpochEndOffset:
         try:
-            partition = self._partition(caller, "OffsetForLeaderEpoch", topic, wanted.partition)
+            partition = self._partition(caller, "OffsetForLeaderEpoch", topic, query.partition)
             partition.leader()
-            partition.check_epoch(wanted.current_leader_epoch)
+            partition.check_epoch(query.current_leader_epoch)
             partition.log.require_complete()
         except OttlaError as error:
-            return EpochEndOffset(partition=wanted.partition, error_code=error.code)
-        found = partition.log.end_offset_for_epoch(wanted.leader_epoch)
+            return EpochEndOffset(partition=query.partition, error_code=error.code)
+        epoch_end = partition.log.end_offset_for_epoch(query.leader_epoch)
         return EpochEndOffset(
-            partition=wanted.partition,
-            leader_epoch=found.epoch,
+            partition=query.partition,
+            leader_epoch=epoch_end.epoch,
             # The result is not limited to the high watermark: that of a new leader may be below what consumers have
             # read already. They would interpret it as a truncation and read those records again.
-            end_offset=found.end_offset,
+            end_offset=epoch_end.end_offset,
         )
 
     async def delete_records(self, client: Client, request: DeleteRecordsRequest) -> DeleteRecordsResponse:
@@ -129,13 +129,17 @@ class KafkaOffsets:
         yield_budget = YieldBudget()
         for topic in request.topics:
             results = []
-            for each in topic.partitions:
+            for partition in topic.partitions:
                 await yield_budget.pause()
-                outcome = await self._deletes.delete(client.caller, topic.name, each.partition_index, each.offset)
+                outcome = await self._deletes.delete(
+                    client.caller, topic.name, partition.partition_index, partition.offset
+                )
                 code = ErrorCode.NONE if outcome.error is None else outcome.error.code
                 results.append(
                     DeleteRecordsPartitionResult(
-                        partition_index=each.partition_index, low_watermark=outcome.log_start_offset, error_code=code
+                        partition_index=partition.partition_index,
+                        low_watermark=outcome.log_start_offset,
+                        error_code=code,
                     )
                 )
             topics.append(DeleteRecordsTopicResult(name=topic.name, partitions=tuple(results)))

@@ -68,7 +68,7 @@ class KafkaProduce:
 
         def respond_when_replicated(results: Sequence[Produced]) -> None:
             if request.acks == ACKS_NONE:
-                failed = next((each.error for each in results if each.error is not None), None)
+                failed = next((result.error for result in results if result.error is not None), None)
                 slot.answer(())
                 if failed is not None:
                     log.info("connection closed: error with acks=0", peer=client.caller.host, reason=str(failed))
@@ -86,7 +86,7 @@ class KafkaProduce:
 
         async def append_records_in_steps() -> None:
             results = await self._service.append_records_in_steps(
-                client.caller, taken, request.acks, client.connection_id, transaction
+                client.caller, batches, request.acks, client.connection_id, transaction
             )
             respond_when_replicated(merge_rejected(results, refused))
 
@@ -95,13 +95,13 @@ class KafkaProduce:
         except OttlaError as error:
             respond_when_replicated([Produced(topic, index, error) for topic, index, _ in request.partitions])
             return None
-        taken, refused = _single_batches(request.partitions, header.api_version)
-        if self._service.needs_steps(client.caller, taken, transaction):
+        batches, refused = _single_batches(request.partitions, header.api_version)
+        if self._service.needs_steps(client.caller, batches, transaction):
             steps = append_records_in_steps()
             return steps if began_s is None else self._quotas.timed(client.caller, steps)
         respond_when_replicated(
             merge_rejected(
-                self._service.append_records(client.caller, taken, request.acks, client.connection_id, transaction),
+                self._service.append_records(client.caller, batches, request.acks, client.connection_id, transaction),
                 refused,
             )
         )
@@ -122,8 +122,8 @@ class KafkaProduce:
         return max(self._quotas.charge_quota(caller, PRODUCER_BYTE_RATE, size), self._quotas.request_throttle_s(caller))
 
     def _encode_response(self, client: Client, results: Sequence[Produced], throttle_s: float) -> bytearray:
-        produced = [_produced(each, client.api_version) for each in results]
-        leaders = {each.leader_id for each in produced if each.leader_id >= 0}
+        produced = [_produced(result, client.api_version) for result in results]
+        leaders = {partition.leader_id for partition in produced if partition.leader_id >= 0}
         endpoints = node_endpoints(self._metadata.image, leaders, client.caller.listener) if leaders else ()
         return encode_produced(produced, client.api_version, endpoints, throttle_ms(throttle_s))
 
@@ -132,14 +132,14 @@ def _single_batches(
     partitions: Sequence[PartitionRecords], version: int
 ) -> tuple[list[PartitionBatches], dict[int, Produced]]:
     """Return the partitions with a single batch of magic 2, and the errors of all others by their index."""
-    taken: list[PartitionBatches] = []
+    batches: list[PartitionBatches] = []
     refused: dict[int, Produced] = {}
     for index, (topic, partition, records) in enumerate(partitions):
         try:
-            taken.append(PartitionBatches(topic, partition, _single_batch(records, version)))
+            batches.append(PartitionBatches(topic, partition, _single_batch(records, version)))
         except OttlaError as error:
             refused[index] = Produced(topic, partition, error)
-    return taken, refused
+    return batches, refused
 
 
 def _single_batch(records: memoryview | None, version: int) -> memoryview:
@@ -187,6 +187,6 @@ def _produced(result: Produced, version: int) -> PartitionProduced:
     leader = (-1, -1)
     if isinstance(error, NotLeaderOrFollowerError) and error.leader_id >= 0:
         leader = (error.leader_id, error.leader_epoch)
-    bad = error.records if isinstance(error, InvalidRecordError) else ()
+    record_errors = error.records if isinstance(error, InvalidRecordError) else ()
     code = known_code(error.code, ApiKey.PRODUCE, version)
-    return PartitionProduced(result.topic, result.partition, code, -1, -1, -1, str(error), *leader, bad)
+    return PartitionProduced(result.topic, result.partition, code, -1, -1, -1, str(error), *leader, record_errors)

@@ -67,10 +67,10 @@ class KafkaProducers:
         topics = []
         yield_budget = YieldBudget()
         for topic in request.topics:
-            found = await map_in_pieces(
+            partitions = await map_in_pieces(
                 topic.partition_indexes, partial(self._producers, client.caller, topic.name), yield_budget
             )
-            topics.append(TopicResponse(name=topic.name, partitions=tuple(found)))
+            topics.append(TopicResponse(name=topic.name, partitions=tuple(partitions)))
         return DescribeProducersResponse(topics=tuple(topics))
 
     def _producers(self, caller: Caller, topic: str, index: int) -> PartitionResponse:

@@ -21,27 +21,29 @@ class KafkaScramUsers:
     ) -> describe.DescribeUserScramCredentialsResponse:
         """Answer DescribeUserScramCredentials. There may be thousands of users, so they are encoded in pieces."""
         try:
-            found = await self._users.describe_users([each.name for each in request.users or ()])
+            users = await self._users.describe_users([user.name for user in request.users or ()])
         except OttlaError as error:
             return describe.DescribeUserScramCredentialsResponse(error_code=error.code, error_message=str(error))
-        results = (encoded(_described(each), client.api_version, True) for each in found)
+        results = (encoded(_described(user), client.api_version, True) for user in users)
         return describe.DescribeUserScramCredentialsResponse(results=await collect_in_pieces(results))
 
     async def alter_users(
         self, client: Client, request: alter.AlterUserScramCredentialsRequest
     ) -> alter.AlterUserScramCredentialsResponse:
         """Answer AlterUserScramCredentials with one result for each user."""
-        wanted = await map_in_pieces(request.deletions, lambda each: RequestedCredential(each.name, each.mechanism))
-        wanted += await map_in_pieces(
+        credentials = await map_in_pieces(
+            request.deletions, lambda deletion: RequestedCredential(deletion.name, deletion.mechanism)
+        )
+        credentials += await map_in_pieces(
             request.upsertions,
-            lambda each: RequestedCredential(
-                each.name, each.mechanism, each.iterations, each.salt, each.salted_password
+            lambda upsertion: RequestedCredential(
+                upsertion.name, upsertion.mechanism, upsertion.iterations, upsertion.salt, upsertion.salted_password
             ),
         )
         try:
-            outcomes = await self._users.alter_users(client.caller, wanted, None)
+            outcomes = await self._users.alter_users(client.caller, credentials, None)
         except OttlaError as error:
-            outcomes = dict.fromkeys((each.user for each in wanted), Refusal.of(error))
+            outcomes = dict.fromkeys((credential.user for credential in credentials), Refusal.of(error))
         return alter.AlterUserScramCredentialsResponse(
             results=await collect_in_pieces(
                 alter.AlterUserScramCredentialsResult(

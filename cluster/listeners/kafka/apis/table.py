@@ -136,7 +136,7 @@ class KafkaServices(NamedTuple):
 
 
 def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
-    """Return the handlers of all Kafka APIs. unsent: the listener's budget for responses."""
+    """Return the handlers of all Kafka APIs. `unsent` is the listener's budget for responses."""
     produce = KafkaProduce(services.produce, services.metadata, services.quotas, services.transactions)
     racks = Racks(
         services.config.node_id,
@@ -149,7 +149,7 @@ def dispatcher(services: KafkaServices, unsent: SendBudget) -> ApiDispatcher:
     )
     groups = KafkaGroups(services.groups, services.clock)
     apis = guarded_apis(_apis(services, groups), services.authorizer, services.metadata)
-    counted = {key: counting_errors(each, services.produce.traffic.errors) for key, each in apis.items()}
+    counted = {key: counting_errors(handler, services.produce.traffic.errors) for key, handler in apis.items()}
     return ApiDispatcher(produce, fetch, counted, services.metadata, groups, lambda: services.lease.expired_ms / 1000)
 
 
@@ -234,8 +234,12 @@ def _transaction_apis(services: KafkaServices) -> list[tuple[int, KafkaApi]]:
 def _own_config(services: KafkaServices) -> Mapping[str, str]:
     """Return the startup configuration with Kafka's keys."""
     config = services.config
-    advertised = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_kafka)
-    grpc = ",".join(f"{each.name}://{each.address}" for each in services.advertised.values() if each.is_grpc)
+    advertised = ",".join(
+        f"{endpoint.name}://{endpoint.address}" for endpoint in services.advertised.values() if endpoint.is_kafka
+    )
+    grpc = ",".join(
+        f"{endpoint.name}://{endpoint.address}" for endpoint in services.advertised.values() if endpoint.is_grpc
+    )
     return {
         "ottla.grpc.advertised.listeners": grpc,
         "node.id": str(config.node_id),

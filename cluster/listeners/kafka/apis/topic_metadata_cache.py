@@ -10,11 +10,11 @@ from ottla.wire.messages.metadata import MetadataResponse, MetadataResponseParti
 
 # Bit n stands for Kafka's AclOperation n: every operation that exists for topics.
 TOPIC_OPERATIONS = sum(1 << bit for bit in (3, 4, 5, 6, 7, 8, 10, 11))
-KEPT_MAX = 20_000
+ENTRIES_MAX = 20_000
 """Maximum number of entries. A topic has one for each protocol version in use."""
 
 
-class _MetadataForm(NamedTuple):
+class _CacheKey(NamedTuple):
     name: str
     version: int
     operations: int
@@ -25,23 +25,23 @@ class TopicMetadataCache:
 
     def __init__(self) -> None:
         self._brokers: Mapping[int, BrokerRegistration] = {}
-        self._kept: dict[_MetadataForm, tuple[TopicImage, MetadataResponseTopic]] = {}
+        self._entries: dict[_CacheKey, tuple[TopicImage, MetadataResponseTopic]] = {}
         self._leaders_of: Mapping[str, TopicImage] = {}
         self._leaders: frozenset[int] = frozenset()
 
     def topic(self, image: MetadataImage, topic: TopicImage, version: int, operations: int) -> MetadataResponseTopic:
-        """Return a topic, encoded for a protocol version. operations: the bits of those that the client may perform."""
-        if self._brokers is not image.brokers or len(self._kept) >= KEPT_MAX:
+        """Return a topic, encoded for a protocol version, with the bits of the client's authorized `operations`."""
+        if self._brokers is not image.brokers or len(self._entries) >= ENTRIES_MAX:
             # The partitions list their offline replicas, so they depend on the brokers.
             self._brokers = image.brokers
-            self._kept.clear()
-        form = _MetadataForm(topic.name, version, operations)
-        kept = self._kept.get(form)
-        if kept is not None and kept[0] is topic:
-            return kept[1]
-        whole = _topic(image, topic, operations)
-        entry = encoded(whole, version, version >= MetadataResponse.FLEXIBLE)
-        self._kept[form] = topic, entry
+            self._entries.clear()
+        key = _CacheKey(topic.name, version, operations)
+        cached = self._entries.get(key)
+        if cached is not None and cached[0] is topic:
+            return cached[1]
+        message = _topic(image, topic, operations)
+        entry = encoded(message, version, version >= MetadataResponse.FLEXIBLE)
+        self._entries[key] = topic, entry
         return entry
 
     def leaders(self, image: MetadataImage) -> frozenset[int]:
@@ -64,19 +64,19 @@ def _topic(image: MetadataImage, topic: TopicImage, operations: int) -> Metadata
     )
 
 
-def _partition(image: MetadataImage, number: int, found: PartitionRegistration) -> MetadataResponsePartition:
+def _partition(image: MetadataImage, number: int, partition: PartitionRegistration) -> MetadataResponsePartition:
     return MetadataResponsePartition(
-        error_code=ErrorCode.NONE if found.leader >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
+        error_code=ErrorCode.NONE if partition.leader >= 0 else ErrorCode.LEADER_NOT_AVAILABLE,
         partition_index=number,
-        leader_id=found.leader,
-        leader_epoch=found.leader_epoch,
-        replica_nodes=found.replicas,
-        isr_nodes=found.isr,
-        offline_replicas=offline(image, found),
+        leader_id=partition.leader,
+        leader_epoch=partition.leader_epoch,
+        replica_nodes=partition.replicas,
+        isr_nodes=partition.isr,
+        offline_replicas=offline(image, partition),
     )
 
 
-def offline(image: MetadataImage, found: PartitionRegistration) -> tuple[int, ...]:
+def offline(image: MetadataImage, partition: PartitionRegistration) -> tuple[int, ...]:
     """Return the replicas whose brokers are fenced or not registered."""
     brokers = image.brokers
-    return tuple(each for each in found.replicas if each not in brokers or brokers[each].fenced)
+    return tuple(replica for replica in partition.replicas if replica not in brokers or brokers[replica].fenced)

@@ -1,1 +1,1 @@
-"""Authorizes the requests of the Kafka protocol before their handlers run, and filters their responses."""
+"""Authorizes Kafka requests before their handlers run, and filters their responses. Start with `table.py`."""

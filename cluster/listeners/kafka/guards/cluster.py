@@ -56,7 +56,9 @@ async def _delete_acls(request: delete_acls.DeleteAclsRequest, error: Authorizat
 
 
 async def _alter_credentials(request: scram.AlterUserScramCredentialsRequest, error: AuthorizationError) -> Response:
-    users = dict.fromkeys([each.name for each in request.deletions] + [each.name for each in request.upsertions])
+    users = dict.fromkeys(
+        [change.name for change in request.deletions] + [change.name for change in request.upsertions]
+    )
     fields = error_fields(error)
     results = (scram.AlterUserScramCredentialsResult(user=user, **fields) for user in users)
     return scram.AlterUserScramCredentialsResponse(results=await collect_in_pieces(results))
@@ -67,7 +69,8 @@ async def _alter_quotas(request: quotas.AlterClientQuotasRequest, error: Authori
     for entry in request.entries:
         await yield_budget.pause()
         parts = (
-            quotas.ResponseEntityData(entity_type=it.entity_type, entity_name=it.entity_name) for it in entry.entity
+            quotas.ResponseEntityData(entity_type=part.entity_type, entity_name=part.entity_name)
+            for part in entry.entity
         )
         entries.append(quotas.ResponseEntryData(entity=await collect_in_pieces(parts, yield_budget), **fields))
     return quotas.AlterClientQuotasResponse(entries=tuple(entries))
@@ -78,7 +81,9 @@ async def _elect_leaders(request: elect_leaders.ElectLeadersRequest, error: Auth
     results, yield_budget = [], YieldBudget()
     for topic in request.topic_partitions or ():
         await yield_budget.pause()
-        refused = (elect_leaders.PartitionResult(partition_id=each, error_code=error.code) for each in topic.partitions)
+        refused = (
+            elect_leaders.PartitionResult(partition_id=index, error_code=error.code) for index in topic.partitions
+        )
         partitions = await collect_in_pieces(refused, yield_budget)
         results.append(elect_leaders.ReplicaElectionResult(topic=topic.topic, partition_result=partitions))
     return elect_leaders.ElectLeadersResponse(error_code=error.code, replica_election_results=tuple(results))

@@ -23,7 +23,7 @@ from ottla.wire.schema import Response
 
 
 def _member(response_type: type[Response], **fields: Any) -> KafkaGuard:
-    """Return a guard for a member's request. fields: those of a refusal that must not have their defaults."""
+    """Return a guard for a member's request. A refusal has the error code, these `fields`, and defaults."""
 
     async def guard(guarded: GuardedRequest, request: Any) -> Response:
         error = guarded.access.denial(GROUP, request.group_id)
@@ -45,7 +45,7 @@ async def _consumer_heartbeat(guarded: GuardedRequest, request: ConsumerGroupHea
     response: ConsumerGroupHeartbeatResponse = await guarded.pass_on(request)
     if response.assignment is not None:
         response.assignment.topic_partitions = await access.visible_items(
-            response.assignment.topic_partitions, lambda each: (TOPIC, guarded.topic_name(each.topic_id) or "")
+            response.assignment.topic_partitions, lambda topic: (TOPIC, guarded.topic_name(topic.topic_id) or "")
         )
     return response
 
@@ -68,9 +68,9 @@ async def _describe_groups(guarded: GuardedRequest, request: DescribeGroupsReque
     request.groups, denied = await guarded.access.split_items(request.groups, lambda name: (GROUP, name))
     response: DescribeGroupsResponse = await guarded.pass_on(request)
     yield_budget = YieldBudget()
-    for each in response.groups:
+    for group in response.groups:
         await yield_budget.pause()
-        each.authorized_operations = guarded.access.operations(GROUP, each.group_id, each.authorized_operations)
+        group.authorized_operations = guarded.access.operations(GROUP, group.group_id, group.authorized_operations)
     response.groups += await collect_in_pieces(
         DescribedGroup(group_id=name, **error_fields(error)) for name, error in denied
     )
@@ -83,9 +83,9 @@ async def _describe_consumer_groups(
     request.group_ids, denied = await guarded.access.split_items(request.group_ids, lambda name: (GROUP, name))
     response: consumer_groups.ConsumerGroupDescribeResponse = await guarded.pass_on(request)
     groups, yield_budget = [], YieldBudget()
-    for each in response.groups:
+    for group in response.groups:
         await yield_budget.pause()
-        groups.append(await _without_hidden_topics(guarded.access, each, yield_budget))
+        groups.append(await _without_hidden_topics(guarded.access, group, yield_budget))
     refused = (consumer_groups.DescribedGroup(group_id=name, **error_fields(error)) for name, error in denied)
     response.groups = (*groups, *await collect_in_pieces(refused))
     return response
@@ -102,7 +102,7 @@ async def _without_hidden_topics(
             return consumer_groups.DescribedGroup(group_id=group.group_id, **error_fields(error))
         for assignment in (member.assignment, member.target_assignment):
             assignment.topic_partitions = await access.visible_items(
-                assignment.topic_partitions, lambda each: (TOPIC, each.topic_name)
+                assignment.topic_partitions, lambda topic: (TOPIC, topic.topic_name)
             )
     group.authorized_operations = access.operations(GROUP, group.group_id, group.authorized_operations)
     return group
@@ -111,7 +111,7 @@ async def _without_hidden_topics(
 async def _list_groups(guarded: GuardedRequest, request: ListGroupsRequest) -> Response:
     response: ListGroupsResponse = await guarded.pass_on(request)
     if not guarded.access.has_right(*THE_CLUSTER):
-        response.groups = await guarded.access.visible_items(response.groups, lambda each: (GROUP, each.group_id))
+        response.groups = await guarded.access.visible_items(response.groups, lambda group: (GROUP, group.group_id))
     return response
 
 

@@ -25,8 +25,8 @@ class GuardedRequest(NamedTuple):
 
     def topic_name(self, topic_id: UUID | None) -> str | None:
         """Return the name for a topic id. A guard must refuse an unknown id itself: the handler may know it already."""
-        found = None if topic_id is None else self.metadata.image.topics_by_id.get(topic_id)
-        return None if found is None else found.name
+        topic = None if topic_id is None else self.metadata.image.topics_by_id.get(topic_id)
+        return None if topic is None else topic.name
 
 
 KafkaGuard = Callable[[GuardedRequest, Any], Awaitable[Response]]

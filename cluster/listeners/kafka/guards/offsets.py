@@ -45,8 +45,8 @@ async def _commit(guarded: GuardedRequest, request: commit.OffsetCommitRequest) 
     for topic, code in refused:
         await yield_budget.pause()
         results = (
-            commit.OffsetCommitResponsePartition(partition_index=each.partition_index, error_code=code)
-            for each in topic.partitions
+            commit.OffsetCommitResponsePartition(partition_index=partition.partition_index, error_code=code)
+            for partition in topic.partitions
         )
         partitions = await collect_in_pieces(results, yield_budget)
         topics.append(commit.OffsetCommitResponseTopic(name=topic.name, topic_id=topic.topic_id, partitions=partitions))
@@ -64,8 +64,8 @@ async def _delete(guarded: GuardedRequest, request: delete.OffsetDeleteRequest) 
     for topic, code in refused:
         await yield_budget.pause()
         results = (
-            delete.OffsetDeleteResponsePartition(partition_index=each.partition_index, error_code=code)
-            for each in topic.partitions
+            delete.OffsetDeleteResponsePartition(partition_index=partition.partition_index, error_code=code)
+            for partition in topic.partitions
         )
         partitions = await collect_in_pieces(results, yield_budget)
         topics.append(delete.OffsetDeleteResponseTopic(name=topic.name, partitions=partitions))
@@ -76,7 +76,7 @@ async def _delete(guarded: GuardedRequest, request: delete.OffsetDeleteRequest) 
 async def _fetch(guarded: GuardedRequest, request: fetch.OffsetFetchRequest) -> Response:
     if guarded.client.api_version < MANY_GROUPS:
         return await _fetch_one_group(guarded, request)
-    request.groups, denied = await guarded.access.split_items(request.groups, lambda each: (GROUP, each.group_id))
+    request.groups, denied = await guarded.access.split_items(request.groups, lambda entry: (GROUP, entry.group_id))
     refusals, yield_budget = [], YieldBudget()
     for group in request.groups:
         await yield_budget.pause()
@@ -85,13 +85,13 @@ async def _fetch(guarded: GuardedRequest, request: fetch.OffsetFetchRequest) -> 
             group.topics, refused = await _split_topics(guarded, group.topics, yield_budget)
         refusals.append(refused)
     response: fetch.OffsetFetchResponse = await guarded.pass_on(request)
-    for group, found, refused in zip(request.groups, response.groups, refusals, strict=True):
+    for group, result, refused in zip(request.groups, response.groups, refusals, strict=True):
         await yield_budget.pause()
         if group.topics is None:
-            found.topics = await guarded.access.visible_items(found.topics, lambda each: (TOPIC, each.name))
-        found.topics += tuple([await _refused_topic(topic, code, yield_budget) for topic, code in refused])
+            result.topics = await guarded.access.visible_items(result.topics, lambda topic: (TOPIC, topic.name))
+        result.topics += tuple([await _refused_topic(topic, code, yield_budget) for topic, code in refused])
     response.groups += await collect_in_pieces(
-        fetch.OffsetFetchResponseGroup(group_id=each.group_id, error_code=error.code) for each, error in denied
+        fetch.OffsetFetchResponseGroup(group_id=entry.group_id, error_code=error.code) for entry, error in denied
     )
     return response
 
@@ -101,8 +101,8 @@ async def _refused_topic(
 ) -> fetch.OffsetFetchResponseTopics:
     await yield_budget.pause()
     results = (
-        fetch.OffsetFetchResponsePartitions(partition_index=each, committed_offset=-1, metadata="", error_code=code)
-        for each in topic.partition_indexes
+        fetch.OffsetFetchResponsePartitions(partition_index=index, committed_offset=-1, metadata="", error_code=code)
+        for index in topic.partition_indexes
     )
     partitions = await collect_in_pieces(results, yield_budget)
     return fetch.OffsetFetchResponseTopics(name=topic.name, topic_id=topic.topic_id, partitions=partitions)
@@ -116,9 +116,9 @@ async def _fetch_one_group(guarded: GuardedRequest, request: fetch.OffsetFetchRe
             return fetch.OffsetFetchResponse(error_code=error.code)
         refused = [(topic, error.code) for topic in request.topics or ()]
     elif request.topics is None:
-        found: fetch.OffsetFetchResponse = await guarded.pass_on(request)
-        found.topics = await guarded.access.visible_items(found.topics, lambda each: (TOPIC, each.name))
-        return found
+        all_offsets: fetch.OffsetFetchResponse = await guarded.pass_on(request)
+        all_offsets.topics = await guarded.access.visible_items(all_offsets.topics, lambda topic: (TOPIC, topic.name))
+        return all_offsets
     else:
         request.topics, refused = await _split_topics(guarded, request.topics, yield_budget)
         response = await guarded.pass_on(request)
@@ -126,8 +126,8 @@ async def _fetch_one_group(guarded: GuardedRequest, request: fetch.OffsetFetchRe
     for topic, code in refused:
         await yield_budget.pause()
         results = (
-            fetch.OffsetFetchResponsePartition(partition_index=each, committed_offset=-1, metadata="", error_code=code)
-            for each in topic.partition_indexes
+            fetch.OffsetFetchResponsePartition(partition_index=index, committed_offset=-1, metadata="", error_code=code)
+            for index in topic.partition_indexes
         )
         partitions = await collect_in_pieces(results, yield_budget)
         topics.append(fetch.OffsetFetchResponseTopic(name=topic.name, partitions=partitions))

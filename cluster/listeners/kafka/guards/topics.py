@@ -18,7 +18,7 @@ from ottla.wire.messages.create_topics import CreatableTopicResult, CreateTopics
 from ottla.wire.messages.delete_topics import DeletableTopicResult, DeleteTopicsRequest, DeleteTopicsResponse
 from ottla.wire.schema import KafkaMessage, Response
 
-CONFIGURED = {2: TOPIC, 32: GROUP}
+CONFIG_RESOURCE_TYPES = {2: TOPIC, 32: GROUP}
 """The resources with ACLs of their own, by their numbers in requests for settings."""
 
 
@@ -26,17 +26,17 @@ async def _create_topics(guarded: GuardedRequest, request: CreateTopicsRequest) 
     access = guarded.access
     results: tuple[CreatableTopicResult, ...] = ()
     if not access.has_right(*THE_CLUSTER):
-        request.topics, denied = await access.split_items(request.topics, lambda each: (TOPIC, each.name))
+        request.topics, denied = await access.split_items(request.topics, lambda topic: (TOPIC, topic.name))
         results = await collect_in_pieces(
-            CreatableTopicResult(name=each.name, **error_fields(error)) for each, error in denied
+            CreatableTopicResult(name=topic.name, **error_fields(error)) for topic, error in denied
         )
     response: CreateTopicsResponse = await guarded.pass_on(request)
     configs, yield_budget = access.as_request("DescribeConfigs"), YieldBudget()
-    for each in response.topics:
+    for topic in response.topics:
         await yield_budget.pause()
-        if not each.error_code and not configs.has_right(TOPIC, each.name):
-            each.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
-            each.configs, each.num_partitions, each.replication_factor = (), -1, -1
+        if not topic.error_code and not configs.has_right(TOPIC, topic.name):
+            topic.topic_config_error_code = ErrorCode.TOPIC_AUTHORIZATION_FAILED
+            topic.configs, topic.num_partitions, topic.replication_factor = (), -1, -1
     response.topics += results
     return response
 
@@ -47,18 +47,18 @@ async def _delete_topics(guarded: GuardedRequest, request: DeleteTopicsRequest) 
         await collect_in_pieces(DeletableTopicResult(name=name, **error_fields(error)) for name, error in denied)
     )
     allowed, yield_budget = [], YieldBudget()
-    for each in request.topics:
+    for topic in request.topics:
         await yield_budget.pause()
-        name = guarded.topic_name(each.topic_id) if each.name is None else each.name
+        name = guarded.topic_name(topic.topic_id) if topic.name is None else topic.name
         if name is None:
-            refused.append(DeletableTopicResult(topic_id=each.topic_id, error_code=ErrorCode.UNKNOWN_TOPIC_ID))
+            refused.append(DeletableTopicResult(topic_id=topic.topic_id, error_code=ErrorCode.UNKNOWN_TOPIC_ID))
         elif (error := guarded.access.denial(TOPIC, name)) is None:
-            allowed.append(each)
-        elif each.name is not None or guarded.access.as_request("Metadata").has_right(TOPIC, name):
-            refused.append(DeletableTopicResult(name=name, topic_id=each.topic_id, **error_fields(error)))
+            allowed.append(topic)
+        elif topic.name is not None or guarded.access.as_request("Metadata").has_right(TOPIC, name):
+            refused.append(DeletableTopicResult(name=name, topic_id=topic.topic_id, **error_fields(error)))
         else:
             # The message would name the topic.
-            refused.append(DeletableTopicResult(topic_id=each.topic_id, error_code=error.code))
+            refused.append(DeletableTopicResult(topic_id=topic.topic_id, error_code=error.code))
     request.topics = tuple(allowed)
     response: DeleteTopicsResponse = await guarded.pass_on(request)
     response.responses += tuple(refused)
@@ -66,34 +66,34 @@ async def _delete_topics(guarded: GuardedRequest, request: DeleteTopicsRequest) 
 
 
 async def _create_partitions(guarded: GuardedRequest, request: CreatePartitionsRequest) -> Response:
-    request.topics, denied = await guarded.access.split_items(request.topics, lambda each: (TOPIC, each.name))
+    request.topics, denied = await guarded.access.split_items(request.topics, lambda topic: (TOPIC, topic.name))
     response: CreatePartitionsResponse = await guarded.pass_on(request)
     response.results += await collect_in_pieces(
-        CreatePartitionsTopicResult(name=each.name, **error_fields(error)) for each, error in denied
+        CreatePartitionsTopicResult(name=topic.name, **error_fields(error)) for topic, error in denied
     )
     return response
 
 
 def _configs(results: str, result_type: type[KafkaMessage]) -> KafkaGuard:
-    """Return a guard for a request for settings. results: the response's field for the items of `result_type`."""
+    """Return a guard for a request for settings. It adds each denial as a `result_type` to the field `results`."""
 
     async def guard(guarded: GuardedRequest, request: Any) -> Response:
         request.resources, denied = await guarded.access.split_items(request.resources, _configured)
         response: Response = await guarded.pass_on(request)
         fields = (
-            {"resource_type": each.resource_type, "resource_name": each.resource_name, **error_fields(error)}
-            for each, error in denied
+            {"resource_type": resource.resource_type, "resource_name": resource.resource_name, **error_fields(error)}
+            for resource, error in denied
         )
-        refused = await collect_in_pieces(result_type(**each) for each in fields)
+        refused = await collect_in_pieces(result_type(**values) for values in fields)
         setattr(response, results, getattr(response, results) + refused)
         return response
 
     return guard
 
 
-def _configured(wanted: Any) -> Resource:
-    kind = CONFIGURED.get(wanted.resource_type)
-    return THE_CLUSTER if kind is None else (kind, wanted.resource_name)
+def _configured(resource: Any) -> Resource:
+    kind = CONFIG_RESOURCE_TYPES.get(resource.resource_type)
+    return THE_CLUSTER if kind is None else (kind, resource.resource_name)
 
 
 GUARDS: Mapping[str, KafkaGuard] = {

@@ -56,7 +56,7 @@ async def serving(security: ListenerSecurity) -> AsyncIterator[GrpcRelay]:
         async with asyncio.timeout(LIMIT_S):
             yield listener._relay
     finally:
-        await listener.close_listener()
+        await listener.close()
 
 
 def channel_to(relay: GrpcRelay, ca: bytes, pem: bytes | None = None, *options: Any) -> grpc.aio.Channel:

@@ -146,7 +146,7 @@ def test_http_callers_have_principals_and_plain_http_is_told_to_use_tls(certs: C
         listener = HttpListener(Endpoint("HTTP", HOST, 0), secured(certs, "HTTP", REQUIRED))
         site: Any = SimpleNamespace(answer=answer)
         async with asyncio.timeout(LIMIT_S), asyncio.TaskGroup() as tasks:
-            serving = tasks.create_task(listener.run_listener(site))
+            serving = tasks.create_task(listener.run(site))
             await listener.opened.wait()
             page = await asyncio.to_thread(get, listener.port, client_context(certs.ca, certs.create_client("anna")))
             assert page.endswith(bytes(3_000_000) + b"User:anna")
